@@ -24,17 +24,7 @@ from enum import IntEnum
 from hashlib import sha512
 from typing import Final
 
-from nacl.bindings import (
-    crypto_core_ed25519_add,
-    crypto_core_ed25519_is_valid_point,
-    crypto_core_ed25519_scalar_add,
-    crypto_core_ed25519_scalar_mul,
-    crypto_core_ed25519_scalar_reduce,
-    crypto_core_ed25519_sub,
-    crypto_scalarmult_ed25519_base_noclamp,
-    crypto_scalarmult_ed25519_noclamp,
-    crypto_sign_seed_keypair,
-)
+from nacl import bindings
 from nacl.exceptions import CryptoError
 
 
@@ -71,7 +61,7 @@ def public_key(secret: bytes) -> bytes:
 
     Takes about 0.05 ms. Source: RFC 9381 §5.5, RFC 8032 §5.1.5.
     """
-    return bytes(crypto_sign_seed_keypair(secret)[0])
+    return bytes(bindings.crypto_sign_seed_keypair(secret)[0])
 
 
 def valid_key(public: bytes) -> bool:
@@ -79,7 +69,7 @@ def valid_key(public: bytes) -> bool:
 
     Source: RFC 9381 §5.4.5, with the stricter rule in the module docstring.
     """
-    return len(public) == len(_IDENTITY) and crypto_core_ed25519_is_valid_point(public)
+    return len(public) == len(_IDENTITY) and bindings.crypto_core_ed25519_is_valid_point(public)
 
 
 def prove(secret: bytes, alpha: bytes, suite: Suite = Suite.ELL2) -> bytes:
@@ -93,9 +83,11 @@ def prove(secret: bytes, alpha: bytes, suite: Suite = Suite.ELL2) -> bytes:
     scalar = bytes([expanded[0] & 248, *expanded[1:31], expanded[31] & 127 | 64])
     base = _encode_to_curve(public, alpha, suite)
     gamma = _multiply(scalar, base)
-    nonce = crypto_core_ed25519_scalar_reduce(sha512(expanded[32:] + base).digest())
+    nonce = bindings.crypto_core_ed25519_scalar_reduce(sha512(expanded[32:] + base).digest())
     challenge = _challenge(suite, public, base, gamma, _multiply_base(nonce), _multiply(nonce, base))
-    response = crypto_core_ed25519_scalar_add(nonce, crypto_core_ed25519_scalar_mul(_widen(challenge), scalar))
+    response = bindings.crypto_core_ed25519_scalar_add(
+        nonce, bindings.crypto_core_ed25519_scalar_mul(_widen(challenge), scalar)
+    )
     return gamma + challenge + response
 
 
@@ -110,12 +102,12 @@ def verify(public: bytes, alpha: bytes, proof: bytes, suite: Suite = Suite.ELL2)
     gamma = proof[:32]
     challenge = proof[32:48]
     response = proof[48:]
-    if int.from_bytes(response, "little") >= _ORDER or not crypto_core_ed25519_is_valid_point(gamma):
+    if int.from_bytes(response, "little") >= _ORDER or not bindings.crypto_core_ed25519_is_valid_point(gamma):
         return None
     base = _encode_to_curve(public, alpha, suite)
     multiplier = _widen(challenge)
-    u = crypto_core_ed25519_sub(_multiply_base(response), _multiply(multiplier, public))
-    v = crypto_core_ed25519_sub(_multiply(response, base), _multiply(multiplier, gamma))
+    u = bindings.crypto_core_ed25519_sub(_multiply_base(response), _multiply(multiplier, public))
+    v = bindings.crypto_core_ed25519_sub(_multiply(response, base), _multiply(multiplier, gamma))
     if _challenge(suite, public, base, gamma, u, v) != challenge:
         return None
     return sha512(bytes([suite, 3]) + _clear_cofactor(gamma) + b"\x00").digest()
@@ -133,17 +125,17 @@ def _multiply(scalar: bytes, point: bytes) -> bytes:
     # The point has prime order or is the identity. libsodium raises an error if the product is the identity.
     if scalar == _ZERO or point == _IDENTITY:
         return _IDENTITY
-    return crypto_scalarmult_ed25519_noclamp(scalar, point)
+    return bindings.crypto_scalarmult_ed25519_noclamp(scalar, point)
 
 
 def _multiply_base(scalar: bytes) -> bytes:
-    return _IDENTITY if scalar == _ZERO else crypto_scalarmult_ed25519_base_noclamp(scalar)
+    return _IDENTITY if scalar == _ZERO else bindings.crypto_scalarmult_ed25519_base_noclamp(scalar)
 
 
 def _clear_cofactor(point: bytes) -> bytes:
     # Use addition, which libsodium supports for every point on the curve. Its multiplication requires prime order.
     for _ in range(3):
-        point = crypto_core_ed25519_add(point, point)
+        point = bindings.crypto_core_ed25519_add(point, point)
     return point
 
 

@@ -14,15 +14,7 @@ from consensus.params import MAINNET, RULES_1, RULES_2
 from consensus.signing import KeyPair
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
-from netsim.peers.adversaries import (
-    CONTENT,
-    ContentEclipse,
-    MeshSpam,
-    RandomIdEclipse,
-    Recruit,
-    Replayer,
-    TargetedEclipse,
-)
+from netsim.peers import adversaries
 from netsim.peers.desktops import Desktops
 from netsim.peers.metrics import OverlayMetrics
 from node.value_parsers import suggest
@@ -55,7 +47,7 @@ class Scenario:
     """The number of lookups per 1,000 that must find their node."""
     kind: str = "overlay"
     """The kind of simulation, as named in netsim.scenario_kinds."""
-    adversary: Recruit | None = None
+    adversary: adversaries.Recruit | None = None
     """The adversary type. The option `adversaries` sets their number per 1,000 nodes. None is a bootstrap node."""
     is_aimed: bool = False
     """Whether the adversaries search for keys whose IDs are close to one honest node or content key."""
@@ -148,9 +140,9 @@ def _content_lookups(measures: OverlayMetrics, until: int, options: Options) -> 
     """Schedule the steady workload plus repeated lookups of content that one honest node provides."""
     _steady(measures, until, options)
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
-    measures.provide_of_target(CONTENT, start)
+    measures.provide_of_target(adversaries.CONTENT, start)
     later = start + MINUTE
-    measures.look_ups_of_content(CONTENT, options["sought"], later, max(1, until - later))
+    measures.look_ups_of_content(adversaries.CONTENT, options["sought"], later, max(1, until - later))
 
 
 def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
@@ -245,7 +237,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {**_COMMON, "adversaries": 200},
             _nothing,
             _steady,
-            adversary=RandomIdEclipse,
+            adversary=adversaries.RandomIdEclipse,
         ),
         Scenario(
             "sybil-flood",
@@ -254,7 +246,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
             _targeted_lookups,
-            adversary=TargetedEclipse,
+            adversary=adversaries.TargetedEclipse,
             is_aimed=True,
         ),
         Scenario(
@@ -264,7 +256,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
             _content_lookups,
-            adversary=ContentEclipse,
+            adversary=adversaries.ContentEclipse,
             is_aimed=True,
         ),
         Scenario(
@@ -274,7 +266,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {**_COMMON, "adversaries": 200},
             _nothing,
             _steady,
-            adversary=MeshSpam,
+            adversary=adversaries.MeshSpam,
         ),
         Scenario(
             "replay",
@@ -283,7 +275,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {**_COMMON, "adversaries": 200},
             _nothing,
             _steady,
-            adversary=Replayer,
+            adversary=adversaries.Replayer,
         ),
         Scenario(
             "durability",

@@ -14,20 +14,8 @@ from random import Random
 from typing import Final, NamedTuple
 
 from netsim.catalogue import MINUTE
-from netsim.engine import replay
+from netsim.engine import fault_types, replay
 from netsim.engine.checks import Broken
-from netsim.engine.fault_types import (
-    Crash,
-    Cut,
-    DriftClock,
-    Fault,
-    Freeze,
-    MassRestart,
-    MissingDisk,
-    RottenDisk,
-    Slow,
-    StepClock,
-)
 from netsim.engine.faults import Plan, validate_plan
 from netsim.engine.replay import Build, Recipe
 from netsim.engine.seeds import derive
@@ -137,10 +125,10 @@ def random_recipe(seed: int, number: int) -> Recipe:
     return Recipe(plain.scenario, plain.seed, nodes, plain.duration_ms, plain.options, plan)
 
 
-def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) -> tuple[Fault, ...]:
+def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) -> tuple[fault_types.Fault, ...]:
     """Generate faults of a few random kinds. All end within the window, except for data lost from disks."""
     kinds = rng.sample(ground.faults, rng.randint(1, 4))
-    made: list[Fault] = []
+    made: list[fault_types.Fault] = []
     for turn in range(rng.randint(0, FAULTS_MAX)):
         at = rng.randrange(first, max(first + 1, last))
         room = max(1_000, last - at)
@@ -148,25 +136,25 @@ def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) 
         node = rng.randrange(nodes)
         match rng.choice(kinds):
             case "crash":
-                made.append(Crash(node, at, span, rng.choice(ground.torn)))
+                made.append(fault_types.Crash(node, at, span, rng.choice(ground.torn)))
             case "freeze":
-                made.append(Freeze(node, at, min(span, 60_000)))
+                made.append(fault_types.Freeze(node, at, min(span, 60_000)))
             case "step":
-                made.append(StepClock(node, at, rng.choice((-1, 1)) * rng.randint(1, 4_000)))
+                made.append(fault_types.StepClock(node, at, rng.choice((-1, 1)) * rng.randint(1, 4_000)))
             case "drift":
-                made.append(DriftClock(node, at, rng.randint(-100, 100)))
+                made.append(fault_types.DriftClock(node, at, rng.randint(-100, 100)))
             case "slow":
-                made.append(Slow((node,), at, rng.randint(100, 5_000), span))
+                made.append(fault_types.Slow((node,), at, rng.randint(100, 5_000), span))
             case "disk":
-                made.append(MissingDisk(node, at, rng.choice((0, span))))
+                made.append(fault_types.MissingDisk(node, at, rng.choice((0, span))))
             case "rot":
-                made.append(RottenDisk(node, at, rng.randint(100, 1_000)))
+                made.append(fault_types.RottenDisk(node, at, rng.randint(100, 1_000)))
             case "mass":
-                made.append(MassRestart(at, rng.randint(100, 600), span, rng.randint(0, 10_000)))
+                made.append(fault_types.MassRestart(at, rng.randint(100, 600), span, rng.randint(0, 10_000)))
             case _:
                 side = tuple(sorted(rng.sample(range(nodes), rng.randint(1, nodes - 1))))
                 rest = tuple(node for node in range(nodes) if node not in side)
-                made.append(Cut(f"cut {turn}", at, side, rest, span))
+                made.append(fault_types.Cut(f"cut {turn}", at, side, rest, span))
     return tuple(sorted(made, key=lambda fault: fault.at))
 
 

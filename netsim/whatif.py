@@ -19,17 +19,9 @@ from consensus.merkle import SEGMENT
 from consensus.params import MAINNET, RULES_2, LeaderRule
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
+from netsim import network_rules
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
 from netsim.consensus.checks import LAG_EPOCHS
-from netsim.network_rules import (
-    NETWORK_FILE,
-    epoch_ms,
-    limits_of,
-    options_of,
-    params_from_options,
-    validate_options,
-    version_options_of,
-)
 from netsim.replicas.census import YEAR_MS, poisson_bounds
 from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
@@ -94,7 +86,7 @@ class NetworkDescription:
     @property
     def rules(self) -> dict[str, int]:
         """The network's consensus parameters as scenario options."""
-        file_options = options_of(Path(self.network)) if self.network else {}
+        file_options = network_rules.options_of(Path(self.network)) if self.network else {}
         file_options.pop("leader_rule", None)
         slot = (
             {}
@@ -159,7 +151,7 @@ def read(path: Path) -> NetworkDescription:
     """Read a description or a network file. Raise UnknownScenarioError listing every mistake, or OSError."""
     try:
         text = decode_text(read_input(path, FILE_BYTES_MAX, "network description", may_be_empty=True))
-        table = {"network": path.name} if text.startswith(NETWORK_FILE) else tomllib.loads(text)
+        table = {"network": path.name} if text.startswith(network_rules.NETWORK_FILE) else tomllib.loads(text)
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     spans = {
@@ -189,14 +181,14 @@ def read(path: Path) -> NetworkDescription:
             f"{path}: challenge_hours is {network.challenge_hours}, "
             f"but two challenges must fit into repair_hours ({network.repair_hours})"
         )
-    if unfit := validate_options(network.rules):
+    if unfit := network_rules.validate_options(network.rules):
         raise UnknownScenarioError(f"{path}: {'; '.join(unfit)}")
     return network
 
 
 def _of_file(file: Path) -> dict[str, Any]:
     """Return the description keys that a network file determines."""
-    spec = params_from_options(options_of(file))
+    spec = network_rules.params_from_options(network_rules.options_of(file))
     return {
         "slot_s": spec.slot_ms // 1_000,
         "slot_timeout_ms": spec.rank_ms,
@@ -206,7 +198,7 @@ def _of_file(file: Path) -> dict[str, Any]:
 
 def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
-    epoch = epoch_ms(network.rules)
+    epoch = network_rules.epoch_ms(network.rules)
     notes = []
     if epoch < EPOCH_LEAST_MS:
         notes.append(
@@ -235,10 +227,10 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
 
     churn = {"rate": 600 * away // network.availability} if away else {}
     rules = network.rules
-    version = version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}
+    version = network_rules.version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}
     slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
-    epoch = epoch_ms(rules) / HOUR_MS
-    is_short = epoch_ms(rules) < EPOCH_LEAST_MS
+    epoch = network_rules.epoch_ms(rules) / HOUR_MS
+    is_short = network_rules.epoch_ms(rules) < EPOCH_LEAST_MS
     watched = 1.0 if is_short else epoch
     return [
         part(
@@ -370,7 +362,9 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     taken_in = network.sessions / 100 * network.session_mb * network.copies * 24 * 365 / 1_000
     executed = (blocks_a_year * BLOCK_BYTES + calls_a_year * CALL_BYTES) / 1e9
     chain = _scaled(
-        _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / epoch_ms(network.rules) / 1e9), 1, executed
+        _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / network_rules.epoch_ms(network.rules) / 1e9),
+        1,
+        executed,
     )
     travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
     disk = _scaled(chain, 1, network.stored_gb)
@@ -443,9 +437,9 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
 
 def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list[Answer]:
     """Return the traffic of all storage checks for a node that receives `arriving` replicas a year."""
-    hours = epoch_ms(network.rules) / HOUR_MS
-    limits = limits_of(
-        params_from_options(network.rules),
+    hours = network_rules.epoch_ms(network.rules) / HOUR_MS
+    limits = network_rules.limits_of(
+        network_rules.params_from_options(network.rules),
         challenge_hours=max(1, round(network.challenge_hours / hours)),
         repair_hours=max(2, round(network.repair_hours / hours)),
     )

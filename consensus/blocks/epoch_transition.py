@@ -8,18 +8,7 @@ Source: docs/protocol.md §2, §4.
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from consensus.blocks.checkpoint import (
-    INCLUDER_SHARE,
-    VOTED_MASK,
-    Checkpoint,
-    ConsensusConfig,
-    Duty,
-    EpochChanges,
-    IncludedReport,
-    compute_weights,
-    credits_digest,
-    votes_per_mille,
-)
+from consensus.blocks import checkpoint
 from consensus.blocks.membership import complete_handover, follow_roster, next_roster, start_era
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import FRESH_EPOCHS
@@ -32,13 +21,13 @@ from consensus.rewards.governed import activate, params_in_force, schedule
 
 
 def next_checkpoint(
-    spec: ConsensusConfig,
-    recent: Sequence[Checkpoint],
-    at_final: Checkpoint,
-    happened: EpochChanges,
+    spec: checkpoint.ConsensusConfig,
+    recent: Sequence[checkpoint.Checkpoint],
+    at_final: checkpoint.Checkpoint,
+    happened: checkpoint.EpochChanges,
     block: Digest,
     seed: Digest,
-) -> Checkpoint:
+) -> checkpoint.Checkpoint:
     """Return the checkpoint that follows `recent[-1]`, given the changes made during its epoch. Costs O(nodes).
 
     `recent` holds the latest checkpoints of the branch and `at_final` its last final checkpoint. `block` and `seed` are
@@ -71,7 +60,7 @@ def next_checkpoint(
         joining_pools=dict(before.joining_pools) | dict(happened.pools),
         newcomers=before.newcomers + sum(node not in before.registry.members for node in happened.registrations),
         tally=tally,
-        credit_digests=(*before.credit_digests, credits_digest(spec, credits_of))[-len(tally.epochs) :],
+        credit_digests=(*before.credit_digests, checkpoint.credits_digest(spec, credits_of))[-len(tally.epochs) :],
         reports=reports,
         duties=duties,
         misses=misses,
@@ -88,11 +77,11 @@ def next_checkpoint(
         made = start_era(spec, made, recent, at_final)
     if made.roster is not None:
         made = _enfranchise_admitted(follow_roster(spec, made, made.roster, at_final), made.roster)
-    return replace(made, weights=compute_weights(made))
+    return replace(made, weights=checkpoint.compute_weights(made))
 
 
 def _update_electorate(
-    before: Checkpoint, happened: EpochChanges, settled_epoch: EpochCredits, params: Params
+    before: checkpoint.Checkpoint, happened: checkpoint.EpochChanges, settled_epoch: EpochCredits, params: Params
 ) -> Electorate:
     known = before.electorate
     if happened.paid:
@@ -100,7 +89,7 @@ def _update_electorate(
     return add_uptimes(known, settled_epoch, before.registry, params.month_hours)
 
 
-def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
+def _enfranchise_admitted(made: checkpoint.Checkpoint, roster: Roster) -> checkpoint.Checkpoint:
     """Let the accounts of the admitted nodes vote on proposals. A laptop never reaches the uptime that others need."""
     accounts = []
     for node in roster.admitted:
@@ -112,23 +101,25 @@ def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
     return replace(made, electorate=enfranchise(made.electorate, accounts))
 
 
-def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
+def _duties(before: checkpoint.Checkpoint, happened: checkpoint.EpochChanges) -> dict[NodeId, checkpoint.Duty]:
     """Update each voter's participation for the epoch that just ended. Late votes count for their own epoch."""
     current, late = (any(at == epoch for at, _ in happened.votes) for epoch in (before.epoch, before.epoch - 1))
     made = {}
     for voter in before.voters:
-        voted, due = before.duties.get(voter.node, Duty(0, 0))
+        voted, due = before.duties.get(voter.node, checkpoint.Duty(0, 0))
         voted |= (before.epoch - 1, voter.node) in happened.votes
         due |= late and voter.node in before.duties
         bit = (before.epoch, voter.node) in happened.votes
-        made[voter.node] = Duty((voted << 1 | bit) & VOTED_MASK, (due << 1 | current) & VOTED_MASK)
+        made[voter.node] = checkpoint.Duty(
+            (voted << 1 | bit) & checkpoint.VOTED_MASK, (due << 1 | current) & checkpoint.VOTED_MASK
+        )
     return made
 
 
 def _settle(
-    spec: ConsensusConfig,
-    seen: Mapping[NodeId, IncludedReport],
-    duties: Mapping[NodeId, Duty],
+    spec: checkpoint.ConsensusConfig,
+    seen: Mapping[NodeId, checkpoint.IncludedReport],
+    duties: Mapping[NodeId, checkpoint.Duty],
     tally: Tally,
     epoch: int,
 ) -> EpochCredits:
@@ -139,10 +130,10 @@ def _settle(
     earned: list[tuple[bytes, Credit]] = []
     used_to = usual_work(tally, usual_epochs(spec.params)) if seen else {}
     for node, (work, includer) in seen.items():
-        made = credit(work, votes_per_mille(duties, node), spec.params.cap_mb, used_to.get(node, 0))
+        made = credit(work, checkpoint.votes_per_mille(duties, node), spec.params.cap_mb, used_to.get(node, 0))
         earned.append((node, made))
-        if made.work >= INCLUDER_SHARE:
-            earned.append((includer, Credit(made.work // INCLUDER_SHARE, 0)))
+        if made.work >= checkpoint.INCLUDER_SHARE:
+            earned.append((includer, Credit(made.work // checkpoint.INCLUDER_SHARE, 0)))
     return sum_credits(epoch, earned)
 
 

@@ -17,18 +17,7 @@ from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signab
 from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, proposer
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
-from consensus.members.admission import (
-    FRESH_EPOCHS,
-    Registration,
-    SignedPool,
-    SignedRegistration,
-    are_signed,
-    is_enough,
-    pool_id,
-    pool_signable,
-    registration_signable,
-    work_of,
-)
+from consensus.members import admission
 from consensus.members.endorsement import SignedEndorsement, endorsement_signable
 from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
 from consensus.members.roster import BALLOTS_MAX, DECISIONS_MAX
@@ -68,7 +57,9 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
         raise InvalidBlockError("block proposer is not registered")
     if header.rank == SERVER_RANK and header.entity not in fallback_proposers(spec, state.checkpoint, header.slot):
         raise InvalidBlockError(f"the last rank of slot {header.slot} belongs to other proposers")
-    if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, spec.network), rules.verify):
+    if not admission.are_signed(
+        signed.signatures, by.keys, by.threshold, header_signable(header, spec.network), rules.verify
+    ):
         raise InvalidBlockError("block has an invalid proposer signature")
     output = rules.verify_proof(by.vrf_key, vrf_input(spec.network, seed, header.slot), header.proof)
     if output is None:
@@ -124,7 +115,7 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
     return work if isinstance(work, Reason) else IncludedReport(work, b"")
 
 
-def check_registration(rules: Rules, state: State, signed: SignedRegistration) -> Reason | None:
+def check_registration(rules: Rules, state: State, signed: admission.SignedRegistration) -> Reason | None:
     """Return why a registration cannot be included now, or None if it can.
 
     Costs one signature check and 60 ms for the proof of work.
@@ -142,27 +133,27 @@ def check_registration(rules: Rules, state: State, signed: SignedRegistration) -
         return Reason.STALE_CHECKPOINT  # a proof of work cannot be reused in the next era
     if not vrf.valid_key(one.vrf_key):
         return Reason.NO_VRF_KEY
-    if not rules.verify(one.node, signed.signature, registration_signable(one, rules.spec.network)):
+    if not rules.verify(one.node, signed.signature, admission.registration_signable(one, rules.spec.network)):
         return Reason.REGISTRATION_UNSIGNED
     return _check_work(rules.spec, one, at.difficulty)
 
 
-def _check_work(spec: ConsensusConfig, one: Registration, difficulty: int) -> Reason | None:
+def _check_work(spec: ConsensusConfig, one: admission.Registration, difficulty: int) -> Reason | None:
     """Return why a proof of work is insufficient, or None. Work below the minimum is invalid on every branch."""
     if difficulty <= 1:
         return None
-    work = work_of(spec.network, one.node, one.checkpoint, one.nonce)
-    if is_enough(work, difficulty):
+    work = admission.work_of(spec.network, one.node, one.checkpoint, one.nonce)
+    if admission.is_enough(work, difficulty):
         return None
-    return Reason.NO_WORK if is_enough(work, spec.difficulty) else Reason.LITTLE_WORK
+    return Reason.NO_WORK if admission.is_enough(work, spec.difficulty) else Reason.LITTLE_WORK
 
 
-def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
+def check_pool(rules: Rules, state: State, signed: admission.SignedPool) -> Reason | None:
     """Return why a pool registration cannot be included now, or None if it can. Costs at most 16 signature checks."""
     pool = signed.pool
     at = state.checkpoint
     network = rules.spec.network
-    name = pool_id(pool, network)
+    name = admission.pool_id(pool, network)
     if pool.era != at.registry.era + 1:
         return Reason.OTHER_ERA
     if name in at.joining_pools or name in state.happened.pools:
@@ -171,7 +162,9 @@ def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
         return Reason.EXPELLED
     if not vrf.valid_key(pool.vrf_key):
         return Reason.NO_VRF_KEY
-    if not are_signed(signed.signatures, pool.keys, pool.threshold, pool_signable(pool, network), rules.verify):
+    if not admission.are_signed(
+        signed.signatures, pool.keys, pool.threshold, admission.pool_signable(pool, network), rules.verify
+    ):
         return Reason.REGISTRATION_UNSIGNED
     return None
 
@@ -188,7 +181,7 @@ def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> 
     decided = roster.decisions.get(one.node)
     if decided is not None and decided.admitted == one.admit:
         return Reason.DECIDED
-    if not max(at.epoch - FRESH_EPOCHS, 0 if decided is None else decided.epoch) <= one.hour <= at.epoch:
+    if not max(at.epoch - admission.FRESH_EPOCHS, 0 if decided is None else decided.epoch) <= one.hour <= at.epoch:
         return Reason.STALE_ENDORSEMENT
     if one.ballot in roster.ballots or one.ballot in state.happened.ballots:
         return Reason.SECOND_ENDORSEMENT
@@ -235,7 +228,7 @@ def check_double_proposal(rules: Rules, state: State, evidence: DoubleProposal) 
     by = proposer(rules.spec, state, first.header)
     for one in (first, second):
         message = header_signable(one.header, rules.spec.network)
-        if by is None or not are_signed(one.signatures, by.keys, by.threshold, message, rules.verify):
+        if by is None or not admission.are_signed(one.signatures, by.keys, by.threshold, message, rules.verify):
             return Reason.EVIDENCE_UNSIGNED
     return first.header.entity
 

@@ -17,24 +17,13 @@ from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.state import State
 from consensus.ids import Address, Digest, NodeId
 from consensus.params import RULES_1
-from consensus.rewards.facts import (
-    NOBODY,
-    REWARD,
-    BlockReward,
-    Facts,
-    ListCommitment,
-    credits_entries,
-    facts_proof,
-    facts_root,
-    list_root,
-    voters_entries,
-)
+from consensus.rewards import facts
 from consensus.rewards.governed import governed_reward
 from consensus.rewards.reward import ClosedSession, work_done
 
 GRANT_GWEI: Final = 100_000_000
 """A tenth of a coin, which at the usual gas price is more than an era of sessions costs."""
-EMPTY_LIST: Final = ListCommitment(0, Digest(bytes(32)), 0)
+EMPTY_LIST: Final = facts.ListCommitment(0, Digest(bytes(32)), 0)
 """The commitment to an empty list."""
 
 
@@ -52,7 +41,7 @@ class PayloadAttributes(NamedTuple):
     """The Merkle root of the data that contracts can verify about the parent block, which they look up by EIP-4788."""
     grants: tuple[Address, ...]
     """The addresses that each receive GRANT_GWEI. An address may appear more than once."""
-    payout: BlockReward | None
+    payout: facts.BlockReward | None
     """The parent block's reward, which the payload's first transaction mints."""
     siblings: tuple[bytes, ...]
     """The Merkle proof from the payout to the root. Empty if there is no payout."""
@@ -66,13 +55,13 @@ def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttribu
     `state` is the state at the start of `slot`.
     """
     summary = facts_of(state)
-    siblings = () if state.payout is None else facts_proof(summary, REWARD)
+    siblings = () if state.payout is None else facts.facts_proof(summary, facts.REWARD)
     return PayloadAttributes(
         state.payload,
         slot,
         state.seed,
         recipient_of(state, entity),
-        facts_root(summary),
+        facts.facts_root(summary),
         state.granted,
         state.payout,
         siblings,
@@ -80,13 +69,13 @@ def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttribu
     )
 
 
-def facts_of(state: State) -> Facts:
+def facts_of(state: State) -> facts.Facts:
     """Return the data that contracts can verify about a state: its last block, reward, settled credits and voters.
 
     Costs two Keccak hashes per node, once per epoch.
     """
     credit_list, voter_list = _lists(_CheckpointKey(state.checkpoint))
-    return Facts(state.id, state.payout or BlockReward(0, NOBODY, 0), credit_list, voter_list)
+    return facts.Facts(state.id, state.payout or facts.BlockReward(0, facts.NOBODY, 0), credit_list, voter_list)
 
 
 def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
@@ -99,7 +88,7 @@ def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
     credited: dict[Address, int] = {}
     for name, credit in epochs[-1].entries() if epochs else ():
         known = registry.pools.get(name) or registry.members.get(NodeId(name))
-        if credit.work and known is not None and known.address != NOBODY:
+        if credit.work and known is not None and known.address != facts.NOBODY:
             credited[known.address] = credited.get(known.address, 0) + credit.work
     return (epochs[-1].epoch if epochs else -1), credited
 
@@ -120,13 +109,17 @@ class _CheckpointKey:
 
 
 @lru_cache(maxsize=16)
-def _lists(at: _CheckpointKey) -> tuple[ListCommitment, ListCommitment]:
+def _lists(at: _CheckpointKey) -> tuple[facts.ListCommitment, facts.ListCommitment]:
     epoch, credited = credits_list(at.checkpoint)
     registry = at.checkpoint.registry
     voters = at.checkpoint.electorate.voters
     return (
-        ListCommitment(epoch, list_root(credits_entries(credited)), len(credited)) if credited else EMPTY_LIST,
-        ListCommitment(registry.era, list_root(voters_entries(voters)), len(voters)) if voters else EMPTY_LIST,
+        facts.ListCommitment(epoch, facts.list_root(facts.credits_entries(credited)), len(credited))
+        if credited
+        else EMPTY_LIST,
+        facts.ListCommitment(registry.era, facts.list_root(facts.voters_entries(voters)), len(voters))
+        if voters
+        else EMPTY_LIST,
     )
 
 
@@ -134,22 +127,22 @@ def recipient_of(state: State, entity: bytes) -> Address:
     """Return the reward address of a node or pool, or the placeholder NOBODY for a founder not yet registered."""
     registry = state.checkpoint.registry
     known = registry.pools.get(entity) or registry.members.get(NodeId(entity))
-    return NOBODY if known is None else known.address
+    return facts.NOBODY if known is None else known.address
 
 
 def payout_of(
     state: State, slot: int, entity: bytes, server: NodeId | None, sessions: Sequence[ClosedSession]
-) -> BlockReward | None:
+) -> facts.BlockReward | None:
     """Return the reward of a proposer (node or pool) for a block that pays for `sessions`, or None without an address.
 
     `state` is the state at the start of the slot. `server` is the permanent fallback proposer, if there is one.
     """
     payee = recipient_of(state, entity)
-    if payee == NOBODY:
+    if payee == facts.NOBODY:
         return None
     work = work_done(sessions, count_credited_entities(state) if sessions else 0)
     amount = governed_reward(state.checkpoint.governed, work, state.minted, to_server=entity == server)
-    return BlockReward(slot, payee, amount)
+    return facts.BlockReward(slot, payee, amount)
 
 
 def count_credited_entities(state: State) -> int:

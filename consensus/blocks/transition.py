@@ -8,23 +8,10 @@ Source: docs/protocol.md §2, §4, §6, §7.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from consensus.blocks import finality
+from consensus.blocks import finality, inclusion
 from consensus.blocks.block import Block, BlockBody, BlockHeader, block_id, next_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, active_voters
 from consensus.blocks.finality import Point
-from consensus.blocks.inclusion import (
-    InvalidBlockError,
-    Rules,
-    check_double_proposal,
-    check_double_vote,
-    check_endorsement,
-    check_header,
-    check_pool,
-    check_registration,
-    check_report,
-    check_uncle,
-    check_vote,
-)
 from consensus.blocks.payload import payout_of
 from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders, must_publish
 from consensus.members.admission import pool_id
@@ -35,7 +22,7 @@ from consensus.replicas.storage import apply_events, apply_seed, payable_session
 from consensus.rewards.governed import is_effective, params_in_force
 
 
-def extend(rules: Rules, parent: State, block: Block) -> State:
+def extend(rules: inclusion.Rules, parent: State, block: Block) -> State:
     """Return the state after applying a block to its parent. Raise InvalidBlockError for the first rule violated.
 
     The body must already match the header (`read_block`). Costs one signature check per vote and ten per report.
@@ -43,12 +30,12 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     spec = rules.spec
     header = block.header
     if header.slot <= parent.slot:
-        raise InvalidBlockError("block's slot is not after its parent's slot")
+        raise inclusion.InvalidBlockError("block's slot is not after its parent's slot")
     state = at_slot(spec, parent, header.slot)
     drawn = leaders(spec, state, header.slot)
-    output = check_header(rules, state, block.signed, drawn, state.seed)
+    output = inclusion.check_header(rules, state, block.signed, drawn, state.seed)
     if header.state != state.state:
-        raise InvalidBlockError("block has the wrong state digest")
+        raise inclusion.InvalidBlockError("block has the wrong state digest")
     happened, links = _apply_votes(rules, state, block.body)
     happened = _apply_reports(rules, state, block, happened)
     happened = _apply_registrations(rules, state, block.body, happened)
@@ -105,20 +92,20 @@ def _apply_parameters(
 ) -> EpochChanges:
     """Record the values of executed proposals. One that does not suit the network is ignored: the block stays valid."""
     if state.checkpoint.rules == RULES_1:
-        raise InvalidBlockError("block sets a parameter, which requires rules 2")
+        raise inclusion.InvalidBlockError("block sets a parameter, which requires rules 2")
     effective = {key: value for key, value in changes if is_effective(key, value, spec.params)}
     return replace(happened, parameters={**happened.parameters, **effective})
 
 
-def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChanges, Links]:
+def _apply_votes(rules: inclusion.Rules, state: State, body: BlockBody) -> tuple[EpochChanges, Links]:
     """Apply a block's votes. A quorum justifies its target and finalises its source if that is the previous epoch."""
     happened = state.happened
     if not body.votes:
         return happened, state.links
     links = dict(state.links)
     for signed in body.votes:
-        if reason := check_vote(rules, replace(state, happened=happened), signed):
-            raise InvalidBlockError(reason)
+        if reason := inclusion.check_vote(rules, replace(state, happened=happened), signed):
+            raise inclusion.InvalidBlockError(reason)
         vote = signed.vote
         source = Point(vote.source_hour, vote.source)
         target = Point(vote.target_hour, vote.target)
@@ -139,62 +126,62 @@ def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> Epoch
     return replace(happened, final=final, justified={**justified, target.hour: target.block})
 
 
-def _apply_reports(rules: Rules, state: State, block: Block, happened: EpochChanges) -> EpochChanges:
+def _apply_reports(rules: inclusion.Rules, state: State, block: Block, happened: EpochChanges) -> EpochChanges:
     if not block.body.reports:
         return happened
     reports = dict(happened.reports)
     for signed in block.body.reports:
         key = signed.report.hour, signed.report.node
         if key in reports:
-            raise InvalidBlockError("duplicate report")
-        seen = check_report(rules, state, block.header.slot, signed)
+            raise inclusion.InvalidBlockError("duplicate report")
+        seen = inclusion.check_report(rules, state, block.header.slot, signed)
         if isinstance(seen, Reason):
-            raise InvalidBlockError(seen)
+            raise inclusion.InvalidBlockError(seen)
         reports[key] = seen._replace(includer=block.header.entity)
     return replace(happened, reports=reports)
 
 
-def _apply_registrations(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
+def _apply_registrations(rules: inclusion.Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
     for signed in body.registrations:
-        if reason := check_registration(rules, replace(state, happened=happened), signed):
-            raise InvalidBlockError(reason)
+        if reason := inclusion.check_registration(rules, replace(state, happened=happened), signed):
+            raise inclusion.InvalidBlockError(reason)
         one = signed.registration
         happened = replace(happened, registrations={**happened.registrations, one.node: one})
     for signed_pool in body.pools:
-        if reason := check_pool(rules, replace(state, happened=happened), signed_pool):
-            raise InvalidBlockError(reason)
+        if reason := inclusion.check_pool(rules, replace(state, happened=happened), signed_pool):
+            raise inclusion.InvalidBlockError(reason)
         name = pool_id(signed_pool.pool, rules.spec.network)
         happened = replace(happened, pools={**happened.pools, name: signed_pool.pool})
     return happened
 
 
-def _apply_endorsements(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
+def _apply_endorsements(rules: inclusion.Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
     for signed in body.endorsements:
-        if reason := check_endorsement(rules, replace(state, happened=happened), signed):
-            raise InvalidBlockError(reason)
+        if reason := inclusion.check_endorsement(rules, replace(state, happened=happened), signed):
+            raise inclusion.InvalidBlockError(reason)
         one = signed.endorsement
         happened = replace(happened, ballots={**happened.ballots, one.ballot: one.hour})
     return happened
 
 
-def _apply_evidence(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
+def _apply_evidence(rules: inclusion.Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
     for vote in body.double_votes:
-        happened = _expel(happened, check_double_vote(rules, replace(state, happened=happened), vote))
+        happened = _expel(happened, inclusion.check_double_vote(rules, replace(state, happened=happened), vote))
     for proposal in body.double_proposals:
-        happened = _expel(happened, check_double_proposal(rules, replace(state, happened=happened), proposal))
+        happened = _expel(happened, inclusion.check_double_proposal(rules, replace(state, happened=happened), proposal))
     return happened
 
 
 def _expel(happened: EpochChanges, outcome: bytes | Reason) -> EpochChanges:
     if isinstance(outcome, Reason):
-        raise InvalidBlockError(outcome)
+        raise inclusion.InvalidBlockError(outcome)
     return replace(happened, expelled=(*happened.expelled, outcome))
 
 
-def _apply_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[PublishedSlot, ...]:
+def _apply_uncles(rules: inclusion.Rules, state: State, body: BlockBody) -> tuple[PublishedSlot, ...]:
     for signed in body.uncles:
-        if reason := check_uncle(rules, state, signed):
-            raise InvalidBlockError(reason)
+        if reason := inclusion.check_uncle(rules, state, signed):
+            raise inclusion.InvalidBlockError(reason)
         slot = signed.header.slot
         rank = signed.header.rank
         marked = [

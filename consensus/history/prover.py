@@ -13,22 +13,13 @@ from dataclasses import dataclass, field
 from consensus.blocks.block import Block, BlockHeader, block_id
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, is_quorum
 from consensus.blocks.state import State
+from consensus.history import proof
 from consensus.history.handover_log import HandOverLog
-from consensus.history.proof import (
-    Certificate,
-    ChainProof,
-    Finality,
-    HandOver,
-    TrustPoint,
-    mask_bytes,
-    read_voters,
-    spell_voters,
-)
 from consensus.ids import Digest, NodeId
 from consensus.params import RULES_1, SMALL
 
 
-def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate:
+def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> proof.Certificate:
     """Aggregate votes into a certificate, the compact form in which a proof contains a quorum.
 
     Raise ValueError unless all votes have the same source and target and are by members of `voters`. With seven or more
@@ -46,13 +37,13 @@ def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate
     signed_by = [kept[ordered[index].node] for index in indexes]
     heads = {head: at for at, head in enumerate(dict.fromkeys(one.vote.head for one in signed_by))}
     ((source, target, successors),) = links
-    return Certificate(
+    return proof.Certificate(
         source_hour=source.hour,
         source=source.block,
         target_hour=target.hour,
         target=target.block,
         successors=successors,
-        voted=sum(1 << index for index in indexes).to_bytes(mask_bytes(len(ordered)), "little"),
+        voted=sum(1 << index for index in indexes).to_bytes(proof.mask_bytes(len(ordered)), "little"),
         heads=tuple(heads),
         head_of=tuple(heads[one.vote.head] for one in signed_by),
         signatures=b"".join(one.signature for one in signed_by),
@@ -101,7 +92,7 @@ class _ProofInputs:
             link = _link(signed.vote)
             self.votes.setdefault(link[1].hour, {}).setdefault(link, {})[signed.vote.voter] = signed
 
-    def certificate(self, epoch: int, server: NodeId) -> Certificate | None:
+    def certificate(self, epoch: int, server: NodeId) -> proof.Certificate | None:
         """Return the quorum of votes for an epoch's checkpoint, or None. At most one source can have a quorum."""
         voters, _ = self.sets.get(epoch, ((), ()))
         rules, _ = self.rules.get(epoch, (RULES_1, RULES_1))
@@ -110,13 +101,13 @@ class _ProofInputs:
                 return certify(votes.values(), voters)
         return None
 
-    def finality(self, epoch: int, server: NodeId) -> Finality | None:
+    def finality(self, epoch: int, server: NodeId) -> proof.Finality | None:
         """Return the certificates that finalise an epoch's checkpoint, or None unless one voter set finalised it."""
         first = self.certificate(epoch, server)
         second = self.certificate(epoch + 1, server)
         if first is None or second is None or second.origin != first.point:
             return None
-        return Finality(first, second) if self.sets[epoch][0] == self.sets[epoch + 1][0] else None
+        return proof.Finality(first, second) if self.sets[epoch][0] == self.sets[epoch + 1][0] else None
 
     def until(self, final: Digest) -> tuple[BlockHeader, ...]:
         """Return the headers from the block to be proven up to a final block."""
@@ -124,8 +115,8 @@ class _ProofInputs:
 
 
 def prove(
-    trust: TrustPoint, chain: Iterable[tuple[Block, State]], block: Digest, known: Sequence[HandOver] = ()
-) -> ChainProof | None:
+    trust: proof.TrustPoint, chain: Iterable[tuple[Block, State]], block: Digest, known: Sequence[proof.HandOver] = ()
+) -> proof.ChainProof | None:
     """Return a proof for a block, or None if it is absent or not yet final.
 
     `chain` is one branch from the trust point onwards, each block with the state after it. `known` holds the last
@@ -140,14 +131,16 @@ def prove(
     if inputs.least <= trust.hour:
         if trust.block not in inputs.names:
             return None
-        return ChainProof(trust.hour, trust.block, (), inputs.until(trust.block), None)
+        return proof.ChainProof(trust.hour, trust.block, (), inputs.until(trust.block), None)
     steps, finality = _walk(inputs, trust, known)
     if finality is None:
         return None
-    return ChainProof(trust.hour, trust.block, steps, inputs.until(finality.point.block), finality)
+    return proof.ChainProof(trust.hour, trust.block, steps, inputs.until(finality.point.block), finality)
 
 
-def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: HandOverLog) -> ChainProof | None:
+def prove_old(
+    trust: proof.TrustPoint, chain: Iterable[Block], last: Digest, log: HandOverLog
+) -> proof.ChainProof | None:
     """Prove the first block of `chain`, using the first checkpoint at or after `last` that these blocks finalise.
 
     Return None if there is no such checkpoint. `log` determines the voters of each epoch, but the proof leaves its
@@ -163,18 +156,18 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: Hand
     for epoch in sorted(inputs.votes):
         for at in (epoch, epoch + 1):
             named = log.last_before(at)
-            inputs.sets[at] = read_voters(named.successors if named else trust.voters), ()
+            inputs.sets[at] = proof.read_voters(named.successors if named else trust.voters), ()
             inputs.rules[at] = (named.rules if named else trust.rules,) * 2
         finality = inputs.finality(epoch, trust.server)
         if finality is None or wanted is None or finality.point.block not in inputs.names[wanted - 1 :]:
             continue
-        return ChainProof(trust.hour, trust.block, (), inputs.until(finality.point.block), finality)
+        return proof.ChainProof(trust.hour, trust.block, (), inputs.until(finality.point.block), finality)
     return None
 
 
 def hand_overs(
-    trust: TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[HandOver] = ()
-) -> tuple[HandOver, ...]:
+    trust: proof.TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[proof.HandOver] = ()
+) -> tuple[proof.HandOver, ...]:
     """Return the changes of the voter set on a branch that are not yet in `known`. The arguments are as for `prove`."""
     inputs = _ProofInputs()
     for one, state in chain:
@@ -183,17 +176,17 @@ def hand_overs(
 
 
 def _walk(
-    inputs: _ProofInputs, trust: TrustPoint, known: Sequence[HandOver]
-) -> tuple[tuple[HandOver, ...], Finality | None]:
+    inputs: _ProofInputs, trust: proof.TrustPoint, known: Sequence[proof.HandOver]
+) -> tuple[tuple[proof.HandOver, ...], proof.Finality | None]:
     """Follow handovers until a voter set finalises a checkpoint after the block to be proven.
 
     Return the handovers and that finality, which is None if no set does.
     """
     steps = [*known]
-    voters = read_voters(trust.voters)
+    voters = proof.read_voters(trust.voters)
     least = trust.hour + 1
     if steps:
-        voters = read_voters(steps[-1].successors)
+        voters = proof.read_voters(steps[-1].successors)
         least = steps[-1].finality.finalises.target_hour + 1
     for epoch in sorted(inputs.sets):
         at, successors = inputs.sets[epoch]
@@ -207,5 +200,5 @@ def _walk(
             return tuple(steps), finality
         voters = successors
         least = epoch + 2
-        steps.append(HandOver(finality, spell_voters(voters), inputs.rules[epoch][1]))
+        steps.append(proof.HandOver(finality, proof.spell_voters(voters), inputs.rules[epoch][1]))
     return tuple(steps), None

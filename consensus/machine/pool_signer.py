@@ -19,15 +19,7 @@ from consensus.blocks.block import Block, BlockBody, BlockHeader, SignedHeader, 
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, must_publish
 from consensus.ids import Digest, Millis, NodeId
-from consensus.machine.pool_messages import (
-    HeaderSigned,
-    PoolMessage,
-    SecretGiven,
-    SecretWanted,
-    Standby,
-    TermsSigned,
-    write_pool_message,
-)
+from consensus.machine import pool_messages
 from consensus.machine.pool_terms import POOL_TABLE, PoolMembership, StoredSecret, creator_secret, mask_secret
 from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import Signatory
@@ -73,7 +65,7 @@ class PoolSigner:
         self._me = signatory.own.node
         self._network = rules.spec.network
         self.membership = PoolMembership() if row is None else unpack(PoolMembership, row)
-        self.standby: dict[tuple[bytes, bytes], Standby] = {}
+        self.standby: dict[tuple[bytes, bytes], pool_messages.Standby] = {}
         """The latest standby by pool and signer, including this node's."""
         self._registering: _Signatures | None = None
         self._spread_epoch = -1
@@ -138,8 +130,8 @@ class PoolSigner:
         self.membership = membership
         return Keep(POOL_TABLE, (self._network,), pack(membership))
 
-    def _broadcast(self, keys: tuple[bytes, ...], message: PoolMessage) -> list[ConsensusAction]:
-        data = write_pool_message(message)
+    def _broadcast(self, keys: tuple[bytes, ...], message: pool_messages.PoolMessage) -> list[ConsensusAction]:
+        data = pool_messages.write_pool_message(message)
         return [SendToSigner(NodeId(key), data) for key in keys if key != self._me]
 
     def _may_sign(self, state: State, slot: int) -> bool:
@@ -158,25 +150,27 @@ class PoolSigner:
         self.standby = {key: one for key, one in self.standby.items() if key[0] in dict(duties)}
         for name, pool in duties:
             if self._secret(name, pool.vrf_key) is None:
-                out += self._broadcast(pool.keys, SecretWanted(name, pool.vrf_key))
+                out += self._broadcast(pool.keys, pool_messages.SecretWanted(name, pool.vrf_key))
         if is_on_time and self._may_sign(state, slot + 1):
             for name, pool in dict(reversed(duties)).items():  # this era's VRF key takes precedence
-                standby = Standby(name, slot + 1, self._secret(name, pool.vrf_key) is not None)
+                standby = pool_messages.Standby(name, slot + 1, self._secret(name, pool.vrf_key) is not None)
                 self.standby[name, self._me] = standby
                 out += self._broadcast(pool.keys, standby)
         return out + self._register(state, None)
 
-    def on_message(self, state: State, slot: int, peer: NodeId, message: PoolMessage) -> list[ConsensusAction]:
+    def on_message(
+        self, state: State, slot: int, peer: NodeId, message: pool_messages.PoolMessage
+    ) -> list[ConsensusAction]:
         """Handle a message that is not about a block. Ignore it unless the sender is a signer of the same pool."""
         shared = {(name, pool.vrf_key) for name, pool in self._duties(state) if peer in pool.keys}
         match message:
-            case Standby(name, when) if name in dict(shared) and when <= slot + STANDBY_AHEAD:
+            case pool_messages.Standby(name, when) if name in dict(shared) and when <= slot + STANDBY_AHEAD:
                 self.standby[name, peer] = message
-            case TermsSigned(signature) if shared:
+            case pool_messages.TermsSigned(signature) if shared:
                 return self._register(state, (peer, signature))
-            case SecretWanted(name, key) if (name, key) in shared and (secret := self._secret(name, key)):
-                return self._broadcast((peer,), SecretGiven(name, secret))
-            case SecretGiven(name, secret) if (name, vrf.public_key(secret)) in shared:
+            case pool_messages.SecretWanted(name, key) if (name, key) in shared and (secret := self._secret(name, key)):
+                return self._broadcast((peer,), pool_messages.SecretGiven(name, secret))
+            case pool_messages.SecretGiven(name, secret) if (name, vrf.public_key(secret)) in shared:
                 return self._store_secret(name, secret)
         return []
 
@@ -214,7 +208,7 @@ class PoolSigner:
         self._registering.add(self._me, own)
         out: list[ConsensusAction] = []
         if received is None:
-            out += self._broadcast(terms.keys, TermsSigned(own))
+            out += self._broadcast(terms.keys, pool_messages.TermsSigned(own))
         else:
             self._registering.add(*received)
         signatures = self._registering.complete()
@@ -287,7 +281,7 @@ class PoolSigner:
         if signed is None:
             return []
         signature, row = signed
-        return [row, *self._broadcast((peer,), HeaderSigned(signature))]
+        return [row, *self._broadcast((peer,), pool_messages.HeaderSigned(signature))]
 
     def collect(self, slot: int, signer: NodeId, signature: bytes) -> Block | None:
         """Add a signature to this node's proposal for the current slot. Return the block once, when it has enough."""

@@ -15,13 +15,7 @@ from blake3 import blake3
 from consensus import vrf
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Network, NodeId
-from consensus.members.admission import (
-    POOL_KEYS_MAX,
-    POOL_MEMBERS_MAX,
-    PoolRegistration,
-    check_pool_shape,
-    pool_id,
-)
+from consensus.members import admission
 from consensus.records import Size
 from consensus.signing import KeyPair
 
@@ -43,7 +37,7 @@ class PoolMembership:
     """The terms that a node's operator accepted, and the node's state as a signer."""
 
     VERSION: ClassVar = 1
-    terms: PoolRegistration | None = None
+    terms: admission.PoolRegistration | None = None
     """`era` is the era in which the operator accepted them."""
     signed_slot: int = 0
     """The last slot for which this node signed a header of any pool."""
@@ -57,23 +51,25 @@ def new_terms(
     threshold: int,
     members: Sequence[NodeId],
     address: Address,
-) -> PoolRegistration:
+) -> admission.PoolRegistration:
     """Return the terms of a pool whose members are the signers and `members`. Raise MalformedError as `check_terms`."""
     keys = tuple(sorted({*signers}))
-    terms = PoolRegistration(0, keys, threshold, creator.public, address, tuple(sorted({*keys, *members})))
+    terms = admission.PoolRegistration(0, keys, threshold, creator.public, address, tuple(sorted({*keys, *members})))
     check_terms(terms)
-    return replace(terms, vrf_key=vrf.public_key(creator_secret(creator, pool_id(terms, network))))
+    return replace(terms, vrf_key=vrf.public_key(creator_secret(creator, admission.pool_id(terms, network))))
 
 
-def check_terms(terms: PoolRegistration) -> None:
+def check_terms(terms: admission.PoolRegistration) -> None:
     """Raise MalformedError unless a node can safely sign for a pool with these terms."""
     count = len(terms.keys)
-    if count > POOL_KEYS_MAX or len(terms.members) > POOL_MEMBERS_MAX:
-        raise MalformedError(f"a pool can have at most {POOL_KEYS_MAX} signers and {POOL_MEMBERS_MAX} members")
+    if count > admission.POOL_KEYS_MAX or len(terms.members) > admission.POOL_MEMBERS_MAX:
+        raise MalformedError(
+            f"a pool can have at most {admission.POOL_KEYS_MAX} signers and {admission.POOL_MEMBERS_MAX} members"
+        )
     if not count // 2 < terms.threshold <= count:
         # Two disjoint groups could each sign a block for one slot, and the pool would be expelled.
         raise MalformedError(f"the threshold must be a majority of the signers, from {count // 2 + 1} to {count}")
-    check_pool_shape(terms)
+    admission.check_pool_shape(terms)
     if not {*terms.keys} <= {*terms.members}:
         raise MalformedError("every signer must be a member")
     if wrong := [key for key in (*terms.members, terms.vrf_key) if not vrf.valid_key(key)]:

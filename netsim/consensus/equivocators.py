@@ -14,24 +14,10 @@ from consensus.blocks.finality import read_vote, sign_vote
 from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack
 from netsim.consensus.network import TOPICS, ConsensusOnlyNode
+from node.overlay import machine
 from node.overlay.feeds.logs import Announce, Out
-from node.overlay.machine import (
-    Action,
-    Channel,
-    Event,
-    Failed,
-    Noted,
-    PeerLost,
-    PeerUp,
-    Persist,
-    Received,
-    Send,
-    SetTimer,
-    TimerFired,
-    TimerKey,
-)
 
-REVIEW: Final[TimerKey] = ("two-faced", "review")
+REVIEW: Final[machine.TimerKey] = ("two-faced", "review")
 EXCHANGES: Final = 1 << 20
 """The range of request numbers reserved for each copy, so that no copy accepts a response meant for another."""
 
@@ -39,9 +25,9 @@ EXCHANGES: Final = 1 << 20
 class Equivocator(ConsensusOnlyNode):
     """A node that signs two conflicting versions of each vote and block, and sends each to half of its peers."""
 
-    def to_actions(self, out: Iterable[Out]) -> list[Action]:
+    def to_actions(self, out: Iterable[Out]) -> list[machine.Action]:
         """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
-        done: list[Action] = []
+        done: list[machine.Action] = []
         for action in out:
             other = self._other(action) if isinstance(action, Announce) else None
             if other is None or not isinstance(action, Announce):
@@ -49,7 +35,7 @@ class Equivocator(ConsensusOnlyNode):
                 continue
             tag = bytes((TOPICS.index(Topic(action.topic)),))
             for index, peer in enumerate(self.others):
-                done.append(Send(peer, Channel.GOSSIP, tag + (action.data if index % 2 else other)))
+                done.append(machine.Send(peer, machine.Channel.GOSSIP, tag + (action.data if index % 2 else other)))
         return done
 
     def _other(self, one: Announce) -> bytes | None:
@@ -114,27 +100,27 @@ class TwoFacedVoter:
         self._records = dict(records)
         self._splits = splits
         self._least_voters = least_voters
-        self._up: dict[NodeId, PeerUp] = {}
+        self._up: dict[NodeId, machine.PeerUp] = {}
         self._far: frozenset[NodeId] = frozenset()
         self._copies: dict[int, ConsensusOnlyNode] = {}
         """The running copies by serial number. The first serves the near side and is the one whose records are kept."""
 
-    def start(self, now: Millis) -> Sequence[Action]:
+    def start(self, now: Millis) -> Sequence[machine.Action]:
         """Start with a single copy."""
         return [*self._restart(now), *self._review(now)]
 
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
+    def handle(self, now: Millis, event: machine.Event) -> Sequence[machine.Action]:
         """Pass an event to the copy that it concerns."""
         match event:
-            case TimerFired(key) if key == REVIEW:
+            case machine.TimerFired(key) if key == REVIEW:
                 return self._review(now)
-            case TimerFired((int(serial), *rest)) if serial in self._copies:
-                return self._step(now, serial, TimerFired(tuple(rest)))
-            case PeerUp(peer, _):
+            case machine.TimerFired((int(serial), *rest)) if serial in self._copies:
+                return self._step(now, serial, machine.TimerFired(tuple(rest)))
+            case machine.PeerUp(peer, _):
                 self._up[peer] = event
-            case PeerLost(peer):
+            case machine.PeerLost(peer):
                 self._up.pop(peer, None)
-            case Received(peer, _, _, _) | Failed(peer, _, _):
+            case machine.Received(peer, _, _, _) | machine.Failed(peer, _, _):
                 pass
             case _:
                 return []
@@ -143,11 +129,11 @@ class TwoFacedVoter:
     def _serving(self, peer: NodeId) -> int:
         return max(self._copies) if peer in self._far else min(self._copies)
 
-    def _review(self, now: Millis) -> list[Action]:
+    def _review(self, now: Millis) -> list[machine.Action]:
         """Start or stop the second copy as the partitions require. This runs in the middle of every slot."""
         participant = self._copies[min(self._copies)].participant
         again = participant.start_of(participant.slot_at(now) + 1) + participant.params.slot_ms // 2
-        out: list[Action] = [SetTimer(REVIEW, Millis(again))]
+        out: list[machine.Action] = [machine.SetTimer(REVIEW, Millis(again))]
         split = next((split for split in self._splits if split.begins <= now < split.ends), None)
         far = split.far if split and all(map(self._may_lie, self._copies.values())) else frozenset()
         if far == self._far:
@@ -157,9 +143,9 @@ class TwoFacedVoter:
         if far:
             near = min(self._copies)
             for peer in sorted(far & self._up.keys()):
-                out += self._step(now, near, PeerLost(peer))
+                out += self._step(now, near, machine.PeerLost(peer))
             self._far = far
-            out += [Noted(Doubled()), *self._add_copy(now, near + 1)]
+            out += [machine.Noted(Doubled()), *self._add_copy(now, near + 1)]
         return out
 
     def _may_lie(self, copy: ConsensusOnlyNode) -> bool:
@@ -169,14 +155,14 @@ class TwoFacedVoter:
             for at in (state.at_final, state.checkpoint)
         )
 
-    def _restart(self, now: Millis) -> list[Action]:
+    def _restart(self, now: Millis) -> list[machine.Action]:
         """Replace all copies by one. A copy that kept running would notice the other's signatures and stop signing."""
         serial = max(self._copies, default=0) + 1
         self._copies = {}
         self._far = frozenset()
         return self._add_copy(now, serial)
 
-    def _add_copy(self, now: Millis, serial: int) -> list[Action]:
+    def _add_copy(self, now: Millis, serial: int) -> list[machine.Action]:
         copy = self._copies[serial] = self._build(dict(self._records))
         copy.exchange = serial * EXCHANGES
         out = self._filter(serial, copy.start(now))
@@ -185,19 +171,19 @@ class TwoFacedVoter:
                 out += self._step(now, serial, event)
         return out
 
-    def _step(self, now: Millis, serial: int, event: Event) -> list[Action]:
+    def _step(self, now: Millis, serial: int, event: machine.Event) -> list[machine.Action]:
         return self._filter(serial, self._copies[serial].handle(now, event))
 
-    def _filter(self, serial: int, actions: Iterable[Action]) -> list[Action]:
+    def _filter(self, serial: int, actions: Iterable[machine.Action]) -> list[machine.Action]:
         """Restrict a copy's actions to its own peers and timers."""
-        out: list[Action] = []
+        out: list[machine.Action] = []
         for action in actions:
             match action:
-                case SetTimer(key, at):
-                    out.append(SetTimer((serial, *key), at))
-                case Send(peer) if self._serving(peer) == serial:
+                case machine.SetTimer(key, at):
+                    out.append(machine.SetTimer((serial, *key), at))
+                case machine.Send(peer) if self._serving(peer) == serial:
                     out.append(action)
-                case Persist(table, key, value) if serial == min(self._copies):
+                case machine.Persist(table, key, value) if serial == min(self._copies):
                     out.append(action)
                     self._records.pop((table, key), None)
                     if value is not None:

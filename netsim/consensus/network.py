@@ -31,30 +31,14 @@ from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH
 from node.net.clock import JUMP_MS
+from node.overlay import machine
 from node.overlay.consensus.agreement import READ_LATER, Agreement, StubExecution, participant_rows
 from node.overlay.consensus.clocks import Clocks
 from node.overlay.feeds.logs import Announce, Out
-from node.overlay.machine import (
-    Action,
-    Channel,
-    ClockStepped,
-    Event,
-    Failed,
-    Noted,
-    PeerLost,
-    PeerUp,
-    Persist,
-    Received,
-    Rejected,
-    Send,
-    SetTimer,
-    TimerFired,
-    TimerKey,
-)
 
 TOPICS: Final = tuple(Topic)
 GREET_MS: Final = 60_000
-GREET: Final[TimerKey] = ("citizen", "greet")
+GREET: Final[machine.TimerKey] = ("citizen", "greet")
 
 
 class RosterRequest(NamedTuple):
@@ -181,55 +165,55 @@ class ConsensusOnlyNode:
         self.exchange += 1
         return self.exchange
 
-    def start(self, now: Millis) -> Sequence[Action]:
+    def start(self, now: Millis) -> Sequence[machine.Action]:
         """Start the consensus and begin connecting to peers."""
         self._started = now
         out = self.agreement.start(now) + (self.clocks.start(now) if self.clocks else [])
-        return [SetTimer(GREET, now), *self.to_actions(out)]
+        return [machine.SetTimer(GREET, now), *self.to_actions(out)]
 
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
+    def handle(self, now: Millis, event: machine.Event) -> Sequence[machine.Action]:
         """Handle an event and return the resulting actions."""
         match event:
-            case Received(peer, Channel.BLOCKS, frame, exchange):
+            case machine.Received(peer, machine.Channel.BLOCKS, frame, exchange):
                 return self.to_actions(self.agreement.on_frame(now, peer, frame, exchange))
-            case Received(peer, Channel.CLOCK, frame, exchange) if self.clocks:
+            case machine.Received(peer, machine.Channel.CLOCK, frame, exchange) if self.clocks:
                 return self.to_actions(self.clocks.on_frame(now, peer, frame, exchange))
-            case Received(peer, _, frame, _):
+            case machine.Received(peer, _, frame, _):
                 return self._on_gossip(now, peer, frame)
-            case Failed(_, Channel.CLOCK, exchange) if self.clocks:
+            case machine.Failed(_, machine.Channel.CLOCK, exchange) if self.clocks:
                 self.clocks.on_failed(exchange)
                 return []
-            case Failed(_, _, exchange):
+            case machine.Failed(_, _, exchange):
                 return self.to_actions(self.agreement.on_failed(exchange))
-            case TimerFired(key) if self.clocks and key[0] == "clocks":
+            case machine.TimerFired(key) if self.clocks and key[0] == "clocks":
                 return self.to_actions(self.clocks.on_timer(now, key))
-            case TimerFired(key):
+            case machine.TimerFired(key):
                 return self._greet(now) if key == GREET else self._timer(now, key)
-            case PeerUp(peer, _):
+            case machine.PeerUp(peer, _):
                 self._up[peer] = None
                 asked = self.clocks.on_peer_up(now, peer) if self.clocks else []
                 return self.to_actions(self.agreement.on_peer_up(now, peer) + asked)
-            case PeerLost(peer):
+            case machine.PeerLost(peer):
                 self._up.pop(peer, None)
                 if self.clocks:
                     self.clocks.on_peer_lost(peer)
                 return self.to_actions(self.agreement.on_peer_lost(peer))
-            case ClockStepped(delta) if abs(delta) > JUMP_MS:
-                return [Noted(ClockJumped())]
-            case ClockStepped() if self.clocks:
+            case machine.ClockStepped(delta) if abs(delta) > JUMP_MS:
+                return [machine.Noted(ClockJumped())]
+            case machine.ClockStepped() if self.clocks:
                 return self.to_actions(self.clocks.on_clock_stepped(now))
             case _:
                 return []
 
-    def _on_gossip(self, now: Millis, peer: NodeId, frame: bytes) -> Sequence[Action]:
+    def _on_gossip(self, now: Millis, peer: NodeId, frame: bytes) -> Sequence[machine.Action]:
         if not frame:
             return []
         acceptance, out = self.agreement.on_heard(now, TOPICS[frame[0]].value, peer, frame[1:])
         if acceptance is Acceptance.REJECT:
-            return [Noted(Rejected(peer, "invalid"))]
+            return [machine.Noted(machine.Rejected(peer, "invalid"))]
         return self.to_actions(out)
 
-    def _timer(self, now: Millis, key: TimerKey) -> Sequence[Action]:
+    def _timer(self, now: Millis, key: machine.TimerKey) -> Sequence[machine.Action]:
         out = self.agreement.on_timer(now, key)
         size = self.society.spec.params.hour_slots
         epoch, slot = divmod(self.participant.slot_at(now), size)
@@ -260,29 +244,32 @@ class ConsensusOnlyNode:
                 out += [Announce(action.topic.value, action.data) for action in actions if isinstance(action, Spread)]
         return out
 
-    def _greet(self, now: Millis) -> Sequence[Action]:
+    def _greet(self, now: Millis) -> Sequence[machine.Action]:
         """Dial every unconnected node with a higher ID. Nodes with lower IDs dial this one."""
         missing = [
             node
             for node in self.others
             if node not in self._up and node > self.me and self.society.arrivals.get(node, 0) <= now
         ]
-        return [SetTimer(GREET, Millis(now + GREET_MS)), *(Send(node, Channel.GOSSIP, b"") for node in missing)]
+        return [
+            machine.SetTimer(GREET, Millis(now + GREET_MS)),
+            *(machine.Send(node, machine.Channel.GOSSIP, b"") for node in missing),
+        ]
 
-    def to_actions(self, out: Iterable[Out]) -> list[Action]:
+    def to_actions(self, out: Iterable[Out]) -> list[machine.Action]:
         """Convert consensus output to actions, sending each announcement to all connected peers."""
-        done: list[Action] = []
+        done: list[machine.Action] = []
         for action in out:
             if isinstance(action, Announce):
                 frame = bytes((TOPICS.index(Topic(action.topic)),)) + action.data
-                done += [Send(peer, Channel.GOSSIP, frame) for peer in self._up]
+                done += [machine.Send(peer, machine.Channel.GOSSIP, frame) for peer in self._up]
                 continue
-            if isinstance(action, Persist) and action.table in READ_LATER:
+            if isinstance(action, machine.Persist) and action.table in READ_LATER:
                 self._write(action)
             done.append(action)
         return done
 
-    def _write(self, row: Persist) -> None:
+    def _write(self, row: machine.Persist) -> None:
         """Mirror a persisted row so that the consensus can read it back."""
         if row.value is None:
             self._disk.pop((row.table, row.key[0]), None)

@@ -29,24 +29,7 @@ from netsim.engine.event_queue import Entry, SimulationQueue
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.nodes import Call, Life, Make, Node, Pipe, Step
 from netsim.engine.seeds import derive
-from node.overlay.machine import (
-    Action,
-    CancelTimer,
-    ClockStepped,
-    Command,
-    Drop,
-    Event,
-    Failed,
-    Finished,
-    Noted,
-    PeerLost,
-    PeerUp,
-    Persist,
-    Received,
-    Send,
-    SetTimer,
-    TimerFired,
-)
+from node.overlay import machine
 
 EPOCH: Final = 1_767_225_600_000
 """The start time of every simulation: 2026-01-01, 00:00 UTC."""
@@ -62,7 +45,7 @@ GC_THRESHOLDS: Final = (100_000, 50, 50)
 scanning thousands of state machines would cost as much as running them.
 """
 
-_KINDS: Final = {PeerUp: 1, PeerLost: 2, Failed: 3, ClockStepped: 4, Command: 5}
+_KINDS: Final = {machine.PeerUp: 1, machine.PeerLost: 2, machine.Failed: 3, machine.ClockStepped: 4, machine.Command: 5}
 _STARTED: Final = 6
 _new: Final = tuple.__new__
 
@@ -135,11 +118,11 @@ class World:
         self._frames: list[bytes] = []
         self._acting = -1  # the node being started
         self._others: Final[dict[type, Callable[[Node, Any], None]]] = {
-            CancelTimer: self._cancel_timer,
-            Drop: self._drop,
-            Finished: self._finished,
-            Persist: self._persist,
-            Noted: self._noted,
+            machine.CancelTimer: self._cancel_timer,
+            machine.Drop: self._drop,
+            machine.Finished: self._finished,
+            machine.Persist: self._persist,
+            machine.Noted: self._noted,
         }
 
     # Queries
@@ -213,7 +196,7 @@ class World:
             return call
         node.call += 1
         node.calls[node.call] = call
-        self.agenda.push(self.now, (node, Command(node.call, order), node.life))
+        self.agenda.push(self.now, (node, machine.Command(node.call, order), node.life))
         return call
 
     def stop(self) -> None:
@@ -265,7 +248,7 @@ class World:
                         self._miss(node, entry)
                         continue
                     kind = type(event)
-                    if kind is Received:
+                    if kind is machine.Received:
                         if guard.fate:
                             self.counts["frames lost to a " + guard.fate] += 1
                             continue
@@ -276,7 +259,7 @@ class World:
                         node.bytes_in += len(frame)
                         frames.append(frame)
                         codes.append(guard.code)
-                    elif kind is TimerFired:
+                    elif kind is machine.TimerFired:
                         armed = node.armed
                         if armed.get(event[0]) is not entry:
                             continue
@@ -308,8 +291,8 @@ class World:
         """Return whether an entry that is not bound to its node's current life opens a circuit."""
         return type(guard) is Pipe and self.circuits.accept(guard)
 
-    def _apply(self, node: Node, actions: Sequence[Action]) -> None:
-        if node.disk_full and any(type(action) is Persist for action in actions):
+    def _apply(self, node: Node, actions: Sequence[machine.Action]) -> None:
+        if node.disk_full and any(type(action) is machine.Persist for action in actions):
             self.stop_node(node.index, "the disk is full")
             return
         pipes = node.pipes
@@ -317,15 +300,15 @@ class World:
         action: Any  # dispatch on the exact type is faster than isinstance, but mypy cannot follow it
         for action in actions:
             kind = type(action)
-            if kind is Send:
+            if kind is machine.Send:
                 pipe = pipes.get(action[0])
                 if pipe is None:
                     self.circuits.dial_for(node, action)
                 else:
                     post(pipe, action)
-            elif kind is SetTimer:
+            elif kind is machine.SetTimer:
                 key, at = action
-                entry = (node, _new(TimerFired, (key,)), at)
+                entry = (node, _new(machine.TimerFired, (key,)), at)
                 armed = node.armed
                 if key in armed:
                     self.stale += 1
@@ -338,7 +321,7 @@ class World:
         """Queue an event for a frozen node, or drop an event for a stopped node."""
         if node.frozen:
             node.backlog.append(entry)
-        elif type(entry[1]) is Received:
+        elif type(entry[1]) is machine.Received:
             self.counts["frames lost to a crashed node"] += 1
         elif type(entry[2]) is Pipe:
             self.circuits.accept(entry[2])  # this fails, and the dialler is notified
@@ -358,15 +341,15 @@ class World:
 
     # Other actions
 
-    def _cancel_timer(self, node: Node, action: CancelTimer) -> None:
+    def _cancel_timer(self, node: Node, action: machine.CancelTimer) -> None:
         if node.armed.pop(action.key, None) is not None:
             self.stale += 1
 
-    def _drop(self, node: Node, action: Drop) -> None:
+    def _drop(self, node: Node, action: machine.Drop) -> None:
         self.counts["connections dropped"] += 1
         self.circuits.drop(node, action.peer)
 
-    def _finished(self, node: Node, action: Finished) -> None:
+    def _finished(self, node: Node, action: machine.Finished) -> None:
         call = node.calls.pop(action.call, None)
         if call is None:
             self.counts["answers to no command"] += 1
@@ -376,7 +359,7 @@ class World:
         if call.then is not None:
             call.then(call)
 
-    def _persist(self, node: Node, action: Persist) -> None:
+    def _persist(self, node: Node, action: machine.Persist) -> None:
         key = (action.table, action.key)
         node.last_write = (key, node.records.get(key))
         if action.value is None:
@@ -384,7 +367,7 @@ class World:
         else:
             node.records[key] = action.value
 
-    def _noted(self, node: Node, action: Noted) -> None:
+    def _noted(self, node: Node, action: machine.Noted) -> None:
         self.note(node.index, action.fact)
 
     def note(self, index: int, fact: object) -> None:
@@ -449,7 +432,11 @@ class World:
 
     @staticmethod
     def _timed(
-        node: Node, handle: Callable[[Millis, Event], Any], cpu_ns: Callable[[], int], now: Millis, event: Event
+        node: Node,
+        handle: Callable[[Millis, machine.Event], Any],
+        cpu_ns: Callable[[], int],
+        now: Millis,
+        event: machine.Event,
     ) -> Any:
         begun = cpu_ns()
         actions = handle(now, event)

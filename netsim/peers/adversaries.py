@@ -24,6 +24,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
+from node.overlay import wire
 from node.overlay.feeds.reconcile_frames import PushEntries, write_frame
 from node.overlay.kademlia.routing import key_position, point
 from node.overlay.kademlia.wire import KadMessage, KadPeer, KadType, decode_kad, encode_kad
@@ -41,18 +42,6 @@ from node.overlay.machine import (
     TimerKey,
 )
 from node.overlay.peer import DIRECTORY
-from node.overlay.wire import (
-    SEQNO_BYTES,
-    SIGNATURE_BYTES,
-    Ihave,
-    Rpc,
-    Subscription,
-    decode_rpc,
-    encode_rpc,
-    node_id,
-    peer_id,
-    sign_message,
-)
 
 TICK: Final[TimerKey] = ("adversary", "tick")
 TICK_MS: Final = 2_000
@@ -193,7 +182,7 @@ class Intruder:
     def _on_response(self, frame: bytes) -> list[Action]:
         for peer in decode_kad(frame).closer:
             try:
-                self._hear_of(node_id(peer.id))
+                self._hear_of(wire.node_id(peer.id))
             except MalformedError:
                 continue
         return []
@@ -204,9 +193,11 @@ class Intruder:
             return [Send(peer, Channel.DHT, encode_kad(KadMessage(KadType.PING)), exchange)]
         if kind not in {KadType.FIND_NODE, KadType.GET_VALUE, KadType.GET_PROVIDERS}:
             return []
-        closer = tuple([KadPeer(peer_id(node)) for node in self.closer_peers(key) if node != peer])
+        closer = tuple([KadPeer(wire.peer_id(node)) for node in self.closer_peers(key) if node != peer])
         providers = self.providers_for(key) if kind is KadType.GET_PROVIDERS else ()
-        response = KadMessage(kind, key, closer=closer, providers=tuple([KadPeer(peer_id(node)) for node in providers]))
+        response = KadMessage(
+            kind, key, closer=closer, providers=tuple([KadPeer(wire.peer_id(node)) for node in providers])
+        )
         return [Send(peer, Channel.DHT, encode_kad(response), exchange)]
 
 
@@ -224,7 +215,7 @@ class TargetedEclipse(Intruder):
 
     def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return only adversaries for the target, and the closest known nodes for any other key."""
-        if key != peer_id(self.crew.target):
+        if key != wire.peer_id(self.crew.target):
             return super().closer_peers(key)
         self.done += 1
         return self.among_us(key)
@@ -264,7 +255,7 @@ class MeshSpam(Intruder):
 
     def greet(self, peer: NodeId) -> Sequence[Action]:
         """Subscribe to the peer directory's topic and join the mesh."""
-        return [_gossip(peer, Rpc((Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
+        return [_gossip(peer, wire.Rpc((wire.Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
 
     def act(self, now: Millis) -> Sequence[Action]:
         """Flood a few connected peers."""
@@ -279,22 +270,24 @@ class MeshSpam(Intruder):
 
     def _flood(self, now: Millis, peer: NodeId) -> list[Action]:
         ids = tuple([self._invented(now) for _ in range(INVENTED)])
-        graft = Rpc(graft=(DIRECTORY,))
-        ihave = Rpc(ihave=(Ihave(DIRECTORY, ids),))
-        iwant = Rpc(iwant=ids)
+        graft = wire.Rpc(graft=(DIRECTORY,))
+        ihave = wire.Rpc(ihave=(wire.Ihave(DIRECTORY, ids),))
+        iwant = wire.Rpc(iwant=ids)
         return [_gossip(peer, rpc) for rpc in (graft, ihave, iwant)]
 
     def _invented(self, now: Millis) -> bytes:
         """Return the ID of a nonexistent message by a plausible author."""
         author = self.rng.choice(list(self.known)) if self.known else self.me
-        return peer_id(author) + (now * 1_000_000 + self.rng.randrange(1_000_000)).to_bytes(SEQNO_BYTES, "big")
+        return wire.peer_id(author) + (now * 1_000_000 + self.rng.randrange(1_000_000)).to_bytes(
+            wire.SEQNO_BYTES, "big"
+        )
 
     def _invalid(self, now: Millis, peer: NodeId) -> Action:
         if self.rng.randrange(2):
             return Send(peer, Channel.GOSSIP, self.rng.randbytes(100))
         author = self.rng.choice(list(self.known)) if self.known else self.me
-        forged = sign_message(author, now * 1_000_000, DIRECTORY, b"forged", lambda _: bytes(SIGNATURE_BYTES))
-        return _gossip(peer, Rpc(publish=(forged,)))
+        forged = wire.sign_message(author, now * 1_000_000, DIRECTORY, b"forged", lambda _: bytes(wire.SIGNATURE_BYTES))
+        return _gossip(peer, wire.Rpc(publish=(forged,)))
 
 
 class Replayer(Intruder):
@@ -306,7 +299,7 @@ class Replayer(Intruder):
 
     def greet(self, peer: NodeId) -> Sequence[Action]:
         """Subscribe to the peer directory's topic and join the mesh."""
-        return [_gossip(peer, Rpc((Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
+        return [_gossip(peer, wire.Rpc((wire.Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
 
     def overhear(self, now: Millis, event: Received) -> Sequence[Action]:
         """Record the frame, and also its entries as log frames."""
@@ -315,7 +308,7 @@ class Replayer(Intruder):
             self.hoard.append((now, channel, frame))
         elif channel is Channel.GOSSIP and frame:
             self.hoard.append((now, channel, frame))
-            for message in decode_rpc(frame).publish:
+            for message in wire.decode_rpc(frame).publish:
                 self.hoard.append((now, Channel.LOGS, write_frame(PushEntries((message.data,)))))
         return []
 
@@ -331,5 +324,5 @@ class Replayer(Intruder):
         return actions
 
 
-def _gossip(peer: NodeId, rpc: Rpc) -> Send:
-    return Send(peer, Channel.GOSSIP, encode_rpc(rpc))
+def _gossip(peer: NodeId, rpc: wire.Rpc) -> Send:
+    return Send(peer, Channel.GOSSIP, wire.encode_rpc(rpc))

@@ -20,18 +20,7 @@ from consensus.merkle import segment_root
 from consensus.replicas.deposits import CHALLENGED, Segment, prove_segments
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
-from node.overlay.machine import (
-    Action,
-    Command,
-    Event,
-    Failed,
-    Noted,
-    PeerLost,
-    PeerUp,
-    Received,
-    TimerFired,
-    Verify,
-)
+from node.overlay import machine
 from node.overlay.replica_protocol.host_messages import Discard, Fetched, ReadSegments, SegmentsRead
 from node.overlay.replicas.custody import ReplicateLimits, Signs
 from node.overlay.replicas.replicate import Replicator
@@ -127,7 +116,7 @@ class SimulatedStorageNode:
         me: NodeId,
         rng: Random,
         limits: ReplicateLimits,
-        verify: Verify,
+        verify: machine.Verify,
         seed_at: Callable[[int], Digest | None],
         disk: Disk,
         records: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes],
@@ -141,32 +130,32 @@ class SimulatedStorageNode:
     def _has_room(self, _size: int) -> bool:
         return not self.disk.is_missing
 
-    def start(self, now: Millis) -> Sequence[Action]:
+    def start(self, now: Millis) -> Sequence[machine.Action]:
         """Resume from the persisted records."""
         actions = [*self.part.start(now), *self.part.on_peer_up(now, NEIGHBOUR, True)]
         return self._hosted(now, actions)
 
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
+    def handle(self, now: Millis, event: machine.Event) -> Sequence[machine.Action]:
         """Forward an event to the state machine and immediately serve its requests to the host."""
         part = self.part
         match event:
-            case Received(peer, _, frame, exchange):
+            case machine.Received(peer, _, frame, exchange):
                 actions = part.on_frame(now, peer, frame, exchange)
-            case TimerFired(key):
+            case machine.TimerFired(key):
                 actions = part.on_timer(now, key)
-            case Command(call, order):
+            case machine.Command(call, order):
                 actions = self._ordered(now, call, order)
-            case Failed(peer, _, exchange):
+            case machine.Failed(peer, _, exchange):
                 actions = part.on_failed(now, peer, exchange)
-            case PeerUp(peer, dialled):
+            case machine.PeerUp(peer, dialled):
                 actions = part.on_peer_up(now, peer, dialled)
-            case PeerLost(peer):
+            case machine.PeerLost(peer):
                 actions = part.on_peer_lost(now, peer)
             case _:
                 return []
         return self._hosted(now, actions) if actions else actions
 
-    def _ordered(self, now: Millis, call: int, order: Any) -> list[Action]:
+    def _ordered(self, now: Millis, call: int, order: Any) -> list[machine.Action]:
         match order:
             case Strike(epoch, seed):
                 return self.part.on_seed(now, epoch, seed)
@@ -181,11 +170,11 @@ class SimulatedStorageNode:
             case _:
                 return self.part.on_command(now, call, order)
 
-    def _hosted(self, now: Millis, actions: list[Action]) -> list[Action]:
+    def _hosted(self, now: Millis, actions: list[machine.Action]) -> list[machine.Action]:
         """Serve the disk reads and discards among the actions, and return the remaining actions."""
-        left: list[Action] = []
+        left: list[machine.Action] = []
         for action in actions:
-            if type(action) is Noted:
+            if type(action) is machine.Noted:
                 fact = action.fact
                 if type(fact) is ReadSegments:
                     left += self._hosted(now, self.part.on_command(now, 0, self._read(now, fact)))

@@ -29,18 +29,9 @@ from netsim.engine.nodes import Node
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import Started, Stopped, World
+from netsim.replicas import holder
 from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder, lot
 from netsim.replicas.census import YEAR_MS, Census
-from netsim.replicas.holder import (
-    Arrive,
-    Disk,
-    Enter,
-    FakeKey,
-    SimulatedStorageNode,
-    Strike,
-    replica,
-    verify_fake_signature,
-)
 from node.overlay.machine import Command, Machine, Verify
 from node.overlay.replica_protocol.host_messages import Fetch, Place
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits, Signs
@@ -88,7 +79,7 @@ class Population:
         self.options = options
         self.limits = limits
         self.keys = keys
-        self.disks: dict[NodeId, Disk] = {}
+        self.disks: dict[NodeId, holder.Disk] = {}
         self.settled_ms = PLACING_MS * (2 if options["liars"] else 1)
         """The time at which departures start and owners may go offline.
 
@@ -99,7 +90,7 @@ class Population:
         self.taken_in = 0  # the number of storage nodes ever created
         self.pens: dict[NodeId, Signs] = {}
         self.registry: tuple[Registrant, ...] = ()
-        self.registries: list[Enter] = []  # the registries of the last eras, oldest first
+        self.registries: list[holder.Enter] = []  # the registries of the last eras, oldest first
         self.registered = 0  # when the registry was last built
         self.holders: dict[int, None] = {}
         self.returns: dict[int, list[int]] = {}
@@ -109,10 +100,10 @@ class Population:
 
     def create_world(self, nodes: int, recorded: Iterable[int]) -> None:
         """Create the simulation and its initial storage nodes."""
-        verify: Verify = verify_fake_signature if self.keys is None else CachedVerify()
+        verify: Verify = holder.verify_fake_signature if self.keys is None else CachedVerify()
 
         def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-            return SimulatedStorageNode(
+            return holder.SimulatedStorageNode(
                 self.pens[me], me, rng, self.limits, verify, self.seed_at, self.disks[me], records
             )
 
@@ -140,14 +131,14 @@ class Population:
             self.census.distrust(node.index, is_found_out=disk.is_found_out)
         return node.index
 
-    def _disk(self) -> Disk:
+    def _disk(self) -> holder.Disk:
         number = self.taken_in
         self.taken_in = self.taken_in + 1
         liars = self.options["liars"]
         withholders = self.options["withholders"]
         untrue = liars + withholders
         if not lot(number, untrue, self.phase):
-            return Disk()
+            return holder.Disk()
         counts = self.world.counts
         turn = (number * untrue + self.phase) // 100
         if lot(turn, 100 * withholders // untrue, 0):
@@ -158,12 +149,12 @@ class Population:
         number = len(self.world.nodes)
         if self.keys is None:
             me = NodeId(derive(self.seed, "keeper", number).randbytes(32))
-            self.pens[me] = FakeKey(me)
+            self.pens[me] = holder.FakeKey(me)
         else:
             pair = self.keys(self.seed, number)
             me = NodeId(pair.public)
             self.pens[me] = pair
-        self.disks[me] = Disk()
+        self.disks[me] = holder.Disk()
         return self.world.add(me)
 
     # Seeds and the registry
@@ -176,11 +167,11 @@ class Population:
         """Send a node a command that has no response."""
         self.world.agenda.push(self.world.now, (node, Command(0, order), node.life))
 
-    def _epoch(self) -> Strike:
+    def _epoch(self) -> holder.Strike:
         epoch = self.world.now // self.limits.epoch_ms
         seed = self.seed_at(epoch * self.limits.hour_slots)
         assert seed is not None
-        return Strike(epoch, seed)
+        return holder.Strike(epoch, seed)
 
     def _greet(self, node: Node) -> None:
         for enter in self.registries:
@@ -197,7 +188,7 @@ class Population:
         ids = [self.world.nodes[index].id for index in self.holders]
         self.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in ids))
         era = self.world.now // self.limits.epoch_ms // self.limits.era_hours
-        self.registries = [*self.registries[1 - ERAS_KEPT :], Enter(era, self.registry)]
+        self.registries = [*self.registries[1 - ERAS_KEPT :], holder.Enter(era, self.registry)]
 
     def _start_epoch(self) -> None:
         epoch = self._epoch()
@@ -285,7 +276,7 @@ class Population:
         disk = self.disks[self.world.nodes[index].id]
         for chunk in list(self.census.held.get(index, ())):
             if rng.randrange(of) < share:
-                for root in (segment_root(replica(chunk, j)) for j in range(REPLICAS)):
+                for root in (segment_root(holder.replica(chunk, j)) for j in range(REPLICAS)):
                     if root in disk:
                         disk.rotten[root] = max(1, self.options["chunk_mb"] * 1_000_000 // SEGMENT_BYTES)
                 self.world.counts["replicas damaged"] += 1
@@ -354,7 +345,7 @@ class Population:
                 data = None
                 if source is not None and source.handle is not None and self.world.circuits.reachable(node, source):
                     data = self.disks[source.id].served(fact.root)
-                self._post(node, Arrive(fact.ref, data))
+                self._post(node, holder.Arrive(fact.ref, data))
 
         self.world.at(self.world.now + took, done)
 
@@ -374,7 +365,7 @@ class Population:
             assert seed is not None
             owner = owners[number % count]
             chunk = Digest(blake3(f"{self.seed}/chunk {number}".encode()).digest())
-            replicas = [replica(chunk, j) for j in range(REPLICAS)]
+            replicas = [holder.replica(chunk, j) for j in range(REPLICAS)]
             roots = tuple(segment_root(data) for data in replicas)
             self.disks[owner.id].update(zip(roots, replicas, strict=True))
             self.census.chunk(chunk, guarded=number % count < staying)

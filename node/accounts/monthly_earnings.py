@@ -3,20 +3,12 @@
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 
-from node.accounts.calls import (
-    HOLDINGS,
-    REWARDS,
-    HoldingRow,
-    HoldingsArguments,
-    MintedReward,
-    RewardPage,
-    RewardsArguments,
-)
+from node.accounts import calls
 from node.control.client import ask
 from node.home.data_directory import Home
 
 
-class MonthTotals(HoldingRow):
+class MonthTotals(calls.HoldingRow):
     """The earnings of one calendar month, and the holdings at its end."""
 
     month: str
@@ -27,14 +19,14 @@ class MonthTotals(HoldingRow):
 
 def fetch_rewards(
     home: Home, progress: Callable[[str], None] = lambda _text: None, first: int = 0
-) -> tuple[list[MintedReward], RewardPage]:
+) -> tuple[list[calls.MintedReward], calls.RewardPage]:
     """Return all rewards from block `first` on, oldest first, and the daemon's last response.
 
     `progress` is called with the progress after each page.
     """
-    rewards = list[MintedReward]()
+    rewards = list[calls.MintedReward]()
     while True:
-        page = ask(home.path, REWARDS, RewardsArguments(first=first))
+        page = ask(home.path, calls.REWARDS, calls.RewardsArguments(first=first))
         rewards += page["rewards"]
         progress(f"{page['next'] or page['height']} of {page['height']}")
         if page["next"] is None:
@@ -42,18 +34,18 @@ def fetch_rewards(
         first = page["next"]
 
 
-def monthly_totals(home: Home, rewards: Sequence[MintedReward], now: int) -> list[MonthTotals]:
+def monthly_totals(home: Home, rewards: Sequence[calls.MintedReward], now: int) -> list[MonthTotals]:
     """Return the earnings and closing balance of the current month and of each month with rewards."""
     named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(now)})
     ends = [min(_end_ms(month), now) for month in named]
-    holdings = ask(home.path, HOLDINGS, HoldingsArguments(times=ends))["holdings"]
+    holdings = ask(home.path, calls.HOLDINGS, calls.HoldingsArguments(times=ends))["holdings"]
     return [
         _row(month, [reward for reward in rewards if month_of(reward["time"]) == month], held, is_closed=end < now)
         for month, held, end in zip(named, holdings, ends, strict=True)
     ]
 
 
-def _row(month: str, rewards: Sequence[MintedReward], held: HoldingRow, *, is_closed: bool) -> MonthTotals:
+def _row(month: str, rewards: Sequence[calls.MintedReward], held: calls.HoldingRow, *, is_closed: bool) -> MonthTotals:
     earned = sum(reward["lucid"] for reward in rewards)
     return {"month": month, "closed": is_closed, "slots": len(rewards), "earned_lucid": earned, **held}
 

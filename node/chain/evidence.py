@@ -20,14 +20,8 @@ from consensus.history.proof import HEADER_ALONE, ChainProof, ChainVerdict, Inva
 from consensus.ids import Digest
 from consensus.records import Most, Size, unpack
 from node.chain.contract_calls import HeadAnchoredLog, SessionClosedLog, SessionOpenedLog, decode_anchor_event
+from node.chain.execution import receipts
 from node.chain.execution.genesis import ChainSpec
-from node.chain.execution.receipts import (
-    HEADER_BYTES_MAX,
-    RECEIPTS_ROOT,
-    TIMESTAMP,
-    header_fields,
-    verify_receipt_proof,
-)
 from pipeline.proofs.manifest import Head, Manifest, Opening, Signed, identity
 
 ANCHORS_MAX: Final = 1 << 17
@@ -44,7 +38,7 @@ class Anchor:
     VERSION: ClassVar = 1
     block: Annotated[Digest, Size(32)]
     """The ID of the consensus block."""
-    header: Annotated[bytes, Most(HEADER_BYTES_MAX)]
+    header: Annotated[bytes, Most(receipts.HEADER_BYTES_MAX)]
     """The RLP header of the block's payload."""
     at: int
     """The transaction's index in the payload."""
@@ -154,11 +148,11 @@ def _verify_anchor(
     header = headers.get(anchor.block)
     if header is None:
         raise MalformedError("an anchor is in a block that the proof does not cover")
-    fields = header_fields(anchor.header, header.payload)
-    time_s = int.from_bytes(fields[TIMESTAMP], "big")
+    fields = receipts.header_fields(anchor.header, header.payload)
+    time_s = int.from_bytes(fields[receipts.TIMESTAMP], "big")
     if time_s != spec.time_of(header.slot):
         raise MalformedError("an anchor's payload timestamp does not match its slot")
-    receipt = verify_receipt_proof(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
+    receipt = receipts.verify_receipt_proof(fields[receipts.RECEIPTS_ROOT], anchor.at, anchor.nodes)
     events = [event for log in receipt.logs if receipt.ok and (event := decode_anchor_event(log)) is not None]
     return AnchoredAt(header.slot, anchor.block, time_s), events
 

@@ -16,16 +16,9 @@ from node.backup.calls import BACKUPS
 from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.daemon import status_api
 from node.daemon.context import SupervisedTasks
 from node.daemon.features.local_features import register_local_calls
-from node.daemon.status_api import (
-    ServiceEndpoint,
-    count_failures,
-    list_leaks,
-    list_sessions,
-    service_addresses,
-    tor_summary,
-)
 from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
 from node.log import EventLog
@@ -58,7 +51,7 @@ class StandaloneStatusApi:
         self,
         opened: OpenHome,
         progress: SessionProgress,
-        web: ServiceEndpoint | None,
+        web: status_api.ServiceEndpoint | None,
         tor: Tor | None,
         parts: TaskSupervisor,
     ) -> None:
@@ -79,8 +72,8 @@ class StandaloneStatusApi:
             return format_metrics(await self._collect_status(control), load_health_state(self._opened.home))
 
         control.register(STATUS, status)
-        control.register(LEAKS, list_leaks)
-        control.register(SESSIONS, partial(list_sessions, self._progress))
+        control.register(LEAKS, status_api.list_leaks)
+        control.register(SESSIONS, partial(status_api.list_sessions, self._progress))
         control.register(ANCHORS, _no_anchors)
         control.add_page("/metrics", metrics)
 
@@ -91,12 +84,12 @@ class StandaloneStatusApi:
             "network": "",
             "network_id": NO_NETWORK.hex(),
             "mode": "standalone",
-            "web": service_addresses(self._web),
-            "tor": tor_summary(self._tor),
+            "web": status_api.service_addresses(self._web),
+            "tor": status_api.tor_summary(self._tor),
             **cast(DiskSpace, self._replicas.disk()),
             **tally.to_json(0),  # type: ignore[typeddict-item]  # mypy wants the optional `traffic` after a `**`
             "newest": await self._progress.newest(),
-            "failures": count_failures(self._parts, [control.serving]),
+            "failures": status_api.count_failures(self._parts, [control.serving]),
             "hour": 0,
             "addresses": [],
             "chain": None,

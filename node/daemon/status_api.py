@@ -16,21 +16,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
 from node.exits import UnavailableError, UsageError
-from node.health import check_exposure
-from node.health.calls import (
-    LEAKS,
-    STATUS,
-    DaemonStatus,
-    DiskSpace,
-    LeakList,
-    LogOffset,
-    OwnBalances,
-    QueueLengths,
-    ReplicaCounts,
-    ServiceAddresses,
-    TorSummary,
-    TrafficStatus,
-)
+from node.health import calls, check_exposure
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home
 from node.net.host import Host
@@ -116,18 +102,18 @@ class StatusApi:
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
-        control.register(STATUS, self._status)
-        control.register(LEAKS, list_leaks)
+        control.register(calls.STATUS, self._status)
+        control.register(calls.LEAKS, list_leaks)
         control.register(EXPLAIN, self._explain)
         control.register(SESSIONS, partial(list_sessions, self._daemon.sessions.listing))
         control.register(ANCHORS, self._anchors)
         control.register(CHAIN_SESSIONS, self._chain_sessions)
         control.add_page("/metrics", partial(self._metrics, Home(control.home)))
 
-    async def _status(self, _request: Request[NoFields]) -> DaemonStatus:
+    async def _status(self, _request: Request[NoFields]) -> calls.DaemonStatus:
         return await self._collect_status()
 
-    async def _collect_status(self) -> DaemonStatus:
+    async def _collect_status(self) -> calls.DaemonStatus:
         daemon = self._daemon
         agreement = self._daemon.peer.agreement
         current, outdated = daemon.presence.holder_versions()
@@ -157,9 +143,9 @@ class StatusApi:
             "holders": sum(advert.capacity > 0 for _, advert in daemon.presence.adverts()),
             "holders_current": len(current),
             "holders_outdated": len(outdated),
-            **cast(ReplicaCounts, daemon.peer.replicate.inventory.totals.holding_json()),
+            **cast(calls.ReplicaCounts, daemon.peer.replicate.inventory.totals.holding_json()),
             "replica_bytes_most": daemon.capacity,
-            **cast(DiskSpace, daemon.replicas.disk()),
+            **cast(calls.DiskSpace, daemon.replicas.disk()),
             "leaving": daemon.offering.is_leaving,
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
             **await daemon.storage.review.totals(),
@@ -223,7 +209,7 @@ class StatusApi:
         return {"sessions": rows, "height": height}
 
 
-async def list_leaks(_request: Request[NoFields]) -> LeakList:
+async def list_leaks(_request: Request[NoFields]) -> calls.LeakList:
     """Return the sockets of this process and its children that bypass tor."""
     findings = check_exposure.leaks(os.getpid())
     return {"findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]}
@@ -242,7 +228,7 @@ async def list_sessions(progress: SessionProgress, request: Request[SessionsArgu
         raise UsageError("no such session: set before to the ID of the last session you received") from None
 
 
-def service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:
+def service_addresses(served: ServiceEndpoint | None) -> calls.ServiceAddresses | None:
     """Return the addresses of a service, or None if it is disabled."""
     return None if served is None else {"address": served.address, "onion": served.onion}
 
@@ -253,7 +239,7 @@ def count_failures(parts: TaskSupervisor, servers: Iterable[ConnectionServer]) -
     return {**parts.failures, **({"requests": requests} if requests else {})}
 
 
-def _traffic(daemon: DaemonView) -> TrafficStatus:
+def _traffic(daemon: DaemonView) -> calls.TrafficStatus:
     used = daemon.traffic.poll()
     return {
         "month": used.month,
@@ -266,7 +252,7 @@ def _traffic(daemon: DaemonView) -> TrafficStatus:
     }
 
 
-def _queues(daemon: DaemonView) -> QueueLengths:
+def _queues(daemon: DaemonView) -> calls.QueueLengths:
     """Return the lengths of the daemon's queues."""
     ours, others = daemon.peer.gossip.waiting()
     moves = daemon.peer.replicate.inventory.moves()
@@ -281,7 +267,7 @@ def _queues(daemon: DaemonView) -> QueueLengths:
     }
 
 
-def _offset(daemon: DaemonView, log: LogName) -> LogOffset:
+def _offset(daemon: DaemonView, log: LogName) -> calls.LogOffset:
     """Return a log's local progress: its authors and size, and the generation and length of this node's own log."""
     shelf = daemon.peer.logs.shelf(log)
     own = shelf.chain(daemon.me)
@@ -293,14 +279,14 @@ def _offset(daemon: DaemonView, log: LogName) -> LogOffset:
     }
 
 
-def _account(chain: Chain | None) -> OwnBalances | None:
+def _account(chain: Chain | None) -> calls.OwnBalances | None:
     """Return the balances of the node's account, as strings because they can overflow other languages' numbers."""
     if chain is None or chain.balance is None:
         return None
     return {"address": chain.balance.address.hex(), "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}
 
 
-def tor_summary(tor: Tor | None) -> TorSummary | None:
+def tor_summary(tor: Tor | None) -> calls.TorSummary | None:
     """Return the state of the daemon's tor, or None if it has none."""
     if tor is None:
         return None

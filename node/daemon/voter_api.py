@@ -18,15 +18,7 @@ from node.daemon.voter_status import ROLES, endorsers, finality_status, is_admit
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.peer_names import ID_DIGITS
 from node.net.contacts import read_contacts
-from node.network_spec.calls import (
-    ENDORSE,
-    MEMBERS,
-    RESUME_VOTING,
-    EndorseArguments,
-    EndorseResult,
-    MemberList,
-    MemberRow,
-)
+from node.network_spec import calls
 from node.overlay.consensus.agreement import Endorsed
 
 _REFUSALS: Final = {
@@ -58,9 +50,9 @@ class VoterApi:
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
-        control.register(MEMBERS, self._members)
-        control.register(ENDORSE, self._endorse)
-        control.register(RESUME_VOTING, self._resume_voting)
+        control.register(calls.MEMBERS, self._members)
+        control.register(calls.ENDORSE, self._endorse)
+        control.register(calls.RESUME_VOTING, self._resume_voting)
 
     def _known_nodes(self, state: State) -> set[NodeId]:
         """Return the nodes that the chain or the peer directory lists, and the connected ones."""
@@ -77,7 +69,7 @@ class VoterApi:
             *(node for node, _ in endorsers(state)),
         }
 
-    async def _members(self, _request: Request[NoFields]) -> MemberList:
+    async def _members(self, _request: Request[NoFields]) -> calls.MemberList:
         context = self._context
         contacts = await trio.to_thread.run_sync(read_contacts, context.opened.home.contacts)
         state, _ = self._participant.next()
@@ -88,7 +80,7 @@ class VoterApi:
         for node, epoch in last_traces(state).items():
             seen[node] = max(context.calendar.starts(epoch), seen.get(node, Millis(0)))
         connected = {context.me, *context.peer.connected}
-        rows = list[MemberRow]()
+        rows = list[calls.MemberRow]()
         for node in self._known_nodes(state):
             role = role_of(at, node)
             rows.append(
@@ -107,7 +99,7 @@ class VoterApi:
         finality = finality_status(self._participant, context.calendar)
         return {"node": context.me.hex(), "finality": finality, "members": rows}
 
-    async def _endorse(self, request: Request[EndorseArguments]) -> EndorseResult:
+    async def _endorse(self, request: Request[calls.EndorseArguments]) -> calls.EndorseResult:
         """Broadcast an endorsement unless it is in a block or has been decided, and report its progress."""
         if self._participant.is_behind:
             raise UnavailableError("this node is still catching up with the chain: try again in a few minutes")

@@ -13,18 +13,9 @@ from node.exits import UsageError
 from node.home.data_directory import Home
 from node.home.settings_file import parse_setting
 from node.joining.enrolment import FetchedNetwork, join_network
+from node.network_spec import network_file
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
-from node.network_spec.network_file import (
-    ADMISSION_BITS,
-    TIMINGS,
-    BootstrapNode,
-    Carrier,
-    Genesis,
-    Mode,
-    NetworkTerms,
-    Timing,
-)
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
 from pipeline.clock import wall_ms
@@ -35,35 +26,37 @@ class FoundingRequest:
     """The choices for a new network. By default, this node is its only voter and its only bootstrap node."""
 
     name: str
-    mode: Mode
-    carrier: Carrier = Carrier.TOR
-    timing: Timing | None = None
+    mode: network_file.Mode
+    carrier: network_file.Carrier = network_file.Carrier.TOR
+    timing: network_file.Timing | None = None
     leader_rule: LeaderRule = LeaderRule.SORTITION
     founders: tuple[NodeId, ...] = ()
     admission_bits: int | None = None
     rules: int = RULES_2
-    bootstrap: tuple[BootstrapNode, ...] = ()
+    bootstrap: tuple[network_file.BootstrapNode, ...] = ()
 
 
 def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> FetchedNetwork:
     """Sign the file of a network that starts now, and prepare this node's voting keys for it. Raises CommandError."""
     author = NodeId(identity.public)
-    genesis = Genesis(
+    genesis = network_file.Genesis(
         name=request.name,
         mode=request.mode,
         author=author,
         created=wall_ms(),
-        timing=request.timing or TIMINGS[request.mode],
+        timing=request.timing or network_file.TIMINGS[request.mode],
         leader_rule=request.leader_rule,
         founders=request.founders or (author,),
-        admission_bits=ADMISSION_BITS[request.mode] if request.admission_bits is None else request.admission_bits,
+        admission_bits=network_file.ADMISSION_BITS[request.mode]
+        if request.admission_bits is None
+        else request.admission_bits,
         carrier=request.carrier,
         rules=request.rules,
     )
-    bootstrap = request.bootstrap or (BootstrapNode(author, (own_address(home, request.carrier),)),)
+    bootstrap = request.bootstrap or (network_file.BootstrapNode(author, (own_address(home, request.carrier),)),)
     if home.eras.exists() and not home.network.exists():
         reset_for_new_network(home.eras, identity)
-    terms = NetworkTerms(genesis, 1, genesis.created, bootstrap)
+    terms = network_file.NetworkTerms(genesis, 1, genesis.created, bootstrap)
     return FetchedNetwork(sign_terms(terms, identity), terms)
 
 
@@ -86,8 +79,8 @@ class FoundingApi:
         home = self._home
         if home.network.exists():
             raise UsageError("this node has joined a network already: a node stays in its network permanently")
-        if (mode := Mode.__members__.get(args["mode"].upper())) is None:
+        if (mode := network_file.Mode.__members__.get(args["mode"].upper())) is None:
             raise UsageError("the mode must be mainnet, sandbox or devnet")
         offer = parse_setting("replicas_gb", str(args["replicas_gb"]))
-        carrier = Carrier.LOOPBACK if home.config().transport == "loopback" else Carrier.TOR
+        carrier = network_file.Carrier.LOOPBACK if home.config().transport == "loopback" else network_file.Carrier.TOR
         join_network(home, create_network(home, self._identity, FoundingRequest(args["name"], mode, carrier)), offer)

@@ -9,16 +9,7 @@ from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.home.settings import AUTO
-from node.network_spec.network_file import (
-    FILE_CHARACTERS_MAX,
-    Carrier,
-    NetworkTerms,
-    in_force,
-    open_terms,
-    payouts_of,
-    read_file,
-    seal_terms,
-)
+from node.network_spec import network_file
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
 from node.value_parsers import decode_text
 from pipeline import durable
@@ -26,19 +17,19 @@ from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed
 
 
-def load(file: Path) -> tuple[Signed, NetworkTerms]:
+def load(file: Path) -> tuple[Signed, network_file.NetworkTerms]:
     """Read a network file and verify its signature and bounds.
 
     Raises UnavailableError, or UsageError if the file is invalid.
     """
-    return parse_network_file(read_input(file, 4 * FILE_CHARACTERS_MAX, "network file"), str(file))
+    return parse_network_file(read_input(file, 4 * network_file.FILE_CHARACTERS_MAX, "network file"), str(file))
 
 
-def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
+def parse_network_file(data: bytes, file: str) -> tuple[Signed, network_file.NetworkTerms]:
     """Parse and verify the contents of a network file. Raises UsageError."""
     try:
-        signed = read_file(decode_text(data))
-        return signed, open_terms(signed)
+        signed = network_file.read_file(decode_text(data))
+        return signed, network_file.open_terms(signed)
     except (MalformedError, ValueError) as error:
         raise UsageError(
             f"{file} is not a valid network file ({error}): check that it is the right file, "
@@ -46,17 +37,17 @@ def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
         ) from error
 
 
-def sign_terms(terms: NetworkTerms, identity: KeyPair) -> Signed:
+def sign_terms(terms: network_file.NetworkTerms, identity: KeyPair) -> Signed:
     """Sign a network specification. Raises UsageError if other nodes would reject it."""
     try:
-        signed = seal_terms(terms, identity)
-        open_terms(signed)
+        signed = network_file.seal_terms(terms, identity)
+        network_file.open_terms(signed)
     except MalformedError as error:
         raise UsageError(f"invalid network specification: {error}") from error
     return signed
 
 
-def joined_network(home: Home) -> NetworkTerms | None:
+def joined_network(home: Home) -> network_file.NetworkTerms | None:
     """Return the specification of the joined network, or None if there is none. Raises UnavailableError, UsageError."""
     return terms_in(home.network)
 
@@ -69,7 +60,7 @@ def no_network_error(what: str) -> UnavailableError:
     )
 
 
-def terms_in(file: Path) -> NetworkTerms | None:
+def terms_in(file: Path) -> network_file.NetworkTerms | None:
     """Return the specification in a node's network file, or None if it is absent. Raises as `load` does."""
     return load(file)[1] if file.exists() else None
 
@@ -90,12 +81,12 @@ def ledger_mode_of(home: Home) -> LedgerMode:
     return ledger_mode(current_payouts(joined_network(home)))
 
 
-def current_payouts(terms: NetworkTerms | None) -> Payouts | None:
+def current_payouts(terms: network_file.NetworkTerms | None) -> Payouts | None:
     """Return the payout configuration that pays now, or None if there is no network or it has no payouts."""
-    return None if terms is None else payouts_of(in_force(terms, wall_ms()))
+    return None if terms is None else network_file.payouts_of(network_file.in_force(terms, wall_ms()))
 
 
-def carrier_of(home: Home, terms: NetworkTerms) -> Carrier:
+def carrier_of(home: Home, terms: network_file.NetworkTerms) -> network_file.Carrier:
     """Return the transport that this node uses.
 
     Raises UsageError if the network does not allow the configured transport, and UnavailableError if the disk is

@@ -14,15 +14,7 @@ from consensus.ids import Millis, SessionId
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
 from node.home.layout import Journals
-from node.sessions.calls import (
-    ANCHORS,
-    AnchorsArguments,
-    SessionAnchors,
-    SessionAnnotations,
-    SessionHold,
-    SessionHoldRelease,
-    SessionNote,
-)
+from node.sessions import calls
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
 from node.sessions.index.lookup_client import annotations_of
@@ -40,7 +32,7 @@ from pipeline.proofs.deletion import DeletionJson, deletion_to_json
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets
 
-_UNANNOTATED: Final = SessionAnnotations(
+_UNANNOTATED: Final = calls.SessionAnnotations(
     session="", started=None, label="", notes=[], holds=[], released_holds=[], legal_hold=False, deleted=False
 )
 STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
@@ -51,7 +43,7 @@ ASKED_MAX: Final = 500
 
 Unlock = Callable[[], "Secrets | None"]
 """A function that returns the node's keys, or None if they are locked."""
-Lookup = Callable[[Sequence[str] | None], Mapping[str, SessionAnnotations] | None]
+Lookup = Callable[[Sequence[str] | None], Mapping[str, calls.SessionAnnotations] | None]
 """A function that returns the annotations of the given sessions (None: all) by ID, or None if they are unreadable."""
 
 
@@ -79,11 +71,11 @@ class ListedSession(TypedDict):
     codec: str | None
     label: str | None
     """None, like the notes and the holds, if the annotations cannot be decrypted."""
-    notes: list[SessionNote] | None
-    holds: list[SessionHold] | None
-    released_holds: list[SessionHoldRelease] | None
+    notes: list[calls.SessionNote] | None
+    holds: list[calls.SessionHold] | None
+    released_holds: list[calls.SessionHoldRelease] | None
     legal_hold: bool
-    chain: SessionAnchors | None
+    chain: calls.SessionAnchors | None
     recorder: str | None
 
 
@@ -150,7 +142,7 @@ class Selection:
             and (self.shorter_s is None or length_s < self.shorter_s)
         )
 
-    def matches_annotations(self, session: str, entry: SessionAnnotations, held: bool) -> bool:
+    def matches_annotations(self, session: str, entry: calls.SessionAnnotations, held: bool) -> bool:
         """Return whether a session matches the search, label and legal hold filters."""
         if self.held and not (held or entry["holds"]):
             return False
@@ -179,7 +171,7 @@ def list_sessions(local: LocalSessions, wanted: Selection, unlock: Unlock | None
     paths = local.records
     with open_for_reading(paths) if has_store(paths.store) or paths.redo.exists() else nullcontext() as reader:
 
-        def lookup(sessions: Sequence[str] | None) -> Mapping[str, SessionAnnotations] | None:
+        def lookup(sessions: Sequence[str] | None) -> Mapping[str, calls.SessionAnnotations] | None:
             try:
                 return annotations_of(paths.root, sessions)
             except (NoDaemonError, DaemonUnresponsiveError):
@@ -235,7 +227,7 @@ def _rows(
     reader: Reader | None,
     files: ChunkFiles,
     candidates: Iterator[tuple[int, str, Summary | None]],
-    annotations: Mapping[str, SessionAnnotations] | None,
+    annotations: Mapping[str, calls.SessionAnnotations] | None,
     wanted: Selection,
 ) -> Iterator[ListedSession]:
     """Yield the rows of the candidates that belong on the page and match the time filters."""
@@ -255,7 +247,7 @@ def _rows(
             yield _row(reader, summary, files)
 
 
-def _annotate(row: ListedSession, entry: SessionAnnotations) -> None:
+def _annotate(row: ListedSession, entry: calls.SessionAnnotations) -> None:
     row["label"] = entry["label"]
     row["notes"] = entry["notes"]
     row["holds"] = entry["holds"]
@@ -264,7 +256,7 @@ def _annotate(row: ListedSession, entry: SessionAnnotations) -> None:
 
 def _read_annotations(
     reader: Reader | None, unlock: Unlock, sessions: Sequence[str] | None
-) -> dict[str, SessionAnnotations] | None:
+) -> dict[str, calls.SessionAnnotations] | None:
     """Decrypt the annotations of the given sessions or of all, without a daemon."""
     if reader is None or not reader.count(entry_view.INDEX):
         return {}
@@ -283,11 +275,11 @@ def _read_annotations(
     return {entry.session.hex(): entry_json(entry) for entry in entries}
 
 
-def _anchors(root: Path, sessions: list[str]) -> Mapping[str, SessionAnchors]:
+def _anchors(root: Path, sessions: list[str]) -> Mapping[str, calls.SessionAnchors]:
     """Return the sessions' state on the chain from the running daemon, or nothing if it is unavailable."""
-    some = AnchorsArguments(sessions=sessions) if len(sessions) <= ASKED_MAX else None
+    some = calls.AnchorsArguments(sessions=sessions) if len(sessions) <= ASKED_MAX else None
     try:
-        return ask(root, ANCHORS, some, patience_s=PATIENCE_S / 2)["sessions"]
+        return ask(root, calls.ANCHORS, some, patience_s=PATIENCE_S / 2)["sessions"]
     except (NoDaemonError, CommandError, TimeoutError):  # includes a daemon of an earlier release
         return {}
 
@@ -301,7 +293,7 @@ def _from_view(reader: Reader, end: int | None) -> Iterator[tuple[int, str]]:
 
 
 def _from_annotations(
-    annotations_by_session: Mapping[str, SessionAnnotations], fits: Callable[[str], bool]
+    annotations_by_session: Mapping[str, calls.SessionAnnotations], fits: Callable[[str], bool]
 ) -> Iterator[tuple[int, str]]:
     return iter(
         sorted(

@@ -13,19 +13,9 @@ from node.log import EventLog
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.testbed.doubles.memory_store import MemoryStore
-from node.tron import routers
+from node.tron import routers, transactions
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
-from node.tron.transactions import (
-    ContractCall,
-    Deploy,
-    Operation,
-    SignedTransaction,
-    TrxTransfer,
-    deployed_at,
-    draft,
-    txid,
-)
 from node.tron.worker_client import Tron, tron
 
 POLL_S: Final = 0.2
@@ -41,13 +31,15 @@ class Faucet:
         self.address = address_of(secret)
         self._count = 0
 
-    async def execute(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
+    async def execute(self, operation: transactions.Operation, fee_limit: int = 1_000 * TRX) -> bytes:
         """Send a TRON operation from the faucet account, wait until it is final, and return the raw transaction."""
         self._count += 1
         key: Key = ("faucet", self._count)
         newest = await self._tron.newest()
-        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
-        await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
+        raw = transactions.draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
+        await self.outbox.put(
+            {key: transactions.SignedTransaction(raw, (sign_digest(self._secret, transactions.txid(raw)),))}
+        )
         (row,) = await self.outbox.wait_all([key])
         if row.state is not OutcomeState.SOLID:
             raise UnavailableError(f"the sandbox rejected {operation}: {row.reason}")
@@ -55,18 +47,20 @@ class Faucet:
 
     async def usdt(self) -> Address:
         """Deploy a test token, whose whole supply belongs to the faucet."""
-        return deployed_at(
-            await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
+        return transactions.deployed_at(
+            await self.execute(transactions.Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
         )
 
     async def pay(self, usdt: Address, to: Address, amount: int) -> None:
         """Transfer test tokens to an account."""
-        await self.execute(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
+        await self.execute(
+            transactions.ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount))
+        )
 
     async def fund(self, to: Address, sun: int, token: Address | None, amount: int) -> None:
         """Send an account TRX, test tokens or both."""
         if sun:
-            await self.execute(TrxTransfer(self.address, to, sun))
+            await self.execute(transactions.TrxTransfer(self.address, to, sun))
         if token is not None:
             await self.pay(token, to, amount)
 

@@ -14,15 +14,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
-from tuf.api.exceptions import (
-    BadVersionNumberError,
-    DownloadError,
-    DownloadHTTPError,
-    ExpiredMetadataError,
-    LengthOrHashMismatchError,
-    RepositoryError,
-    UnsignedMetadataError,
-)
+from tuf.api import exceptions
 from tuf.ngclient import Updater, UpdaterConfig
 from tuf.ngclient.fetcher import FetcherInterface
 
@@ -42,15 +34,15 @@ SILENCE_S: Final = 120.0
 _ISOLATION: Final = "lucid updates"
 _TUF_MESSAGES: Final = (
     (
-        ExpiredMetadataError,
+        exceptions.ExpiredMetadataError,
         "its metadata has expired: the publishers must renew it, unless this machine's clock is wrong",
     ),
     (
-        BadVersionNumberError,
+        exceptions.BadVersionNumberError,
         "its metadata is older than what this node has seen: the source is out of date, or this is a rollback attack",
     ),
-    (UnsignedMetadataError, "too few of the publishers' keys have signed it"),
-    (LengthOrHashMismatchError, "a file does not match its signed hash"),
+    (exceptions.UnsignedMetadataError, "too few of the publishers' keys have signed it"),
+    (exceptions.LengthOrHashMismatchError, "a file does not match its signed hash"),
 )
 
 
@@ -78,9 +70,9 @@ class _FolderFetcher(FetcherInterface):
                 while piece := file.read(PIECE):
                     yield piece
         except FileNotFoundError as error:
-            raise DownloadHTTPError(f"{error.filename} does not exist", 404) from error
+            raise exceptions.DownloadHTTPError(f"{error.filename} does not exist", 404) from error
         except OSError as error:
-            raise DownloadError(f"cannot read {error.filename}: {reason(error)}") from error
+            raise exceptions.DownloadError(f"cannot read {error.filename}: {reason(error)}") from error
 
 
 class _OnionFetcher(FetcherInterface):
@@ -101,7 +93,7 @@ class _OnionFetcher(FetcherInterface):
             except HttpError as error:
                 tries += 1
                 if tries == TRIES or not error.retry:
-                    raise DownloadError(str(error)) from error
+                    raise exceptions.DownloadError(str(error)) from error
             else:
                 return
 
@@ -114,7 +106,7 @@ class _OnionFetcher(FetcherInterface):
             if answer.status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:  # the download was already complete
                 return
             if answer.status not in {HTTPStatus.OK, HTTPStatus.PARTIAL_CONTENT}:
-                raise DownloadHTTPError(
+                raise exceptions.DownloadHTTPError(
                     f"the request for {urlsplit(url).path} failed with HTTP {answer.status}", answer.status
                 )
             skip = done if answer.status == HTTPStatus.OK else 0
@@ -151,7 +143,7 @@ class ReleaseSource:
                 config=UpdaterConfig(),
                 bootstrap=root,
             )
-        except RepositoryError as error:
+        except exceptions.RepositoryError as error:
             raise UsageError(
                 f"the trusted root file of the release repository is not a valid, self-signed TUF root: {error}"
             ) from error
@@ -190,13 +182,13 @@ class ReleaseSource:
     def _file(self, name: str) -> Path:
         target = self._updater.get_targetinfo(name)
         if target is None or not re.fullmatch(r"[\w.+-]+", name):
-            raise RepositoryError(f"its signed metadata does not list the file {name}")
+            raise exceptions.RepositoryError(f"its signed metadata does not list the file {name}")
         return Path(self._updater.find_cached_target(target) or self._updater.download_target(target))
 
     def _translate_errors(self, take: Callable[[], Result]) -> Result:
         try:
             return take()
-        except RepositoryError as error:
+        except exceptions.RepositoryError as error:
             explanation = next((words for kind, words in _TUF_MESSAGES if isinstance(error, kind)), str(error))
             raise CheckFailedError(f"rejected the update source {self.source}: {explanation}") from error
         except MalformedError as error:
@@ -204,7 +196,7 @@ class ReleaseSource:
                 f"rejected the update source {self.source}: its list of releases is for another version of Lucid "
                 f"({error})"
             ) from error
-        except DownloadError as error:
+        except exceptions.DownloadError as error:
             raise UnavailableError(f"cannot reach {self.source}: {error}") from error
         except OSError as error:
             raise UnavailableError(f"cannot write {error.filename}: {reason(error)}") from error

@@ -7,24 +7,9 @@ from consensus.ids import Address, keccak256
 from node.abi import AbiError, decode, encode
 from node.amounts import format_amount
 from node.console import format_time
+from node.tron import transactions
 from node.tron.addresses import format_address
 from node.tron.routers import APPLY_CHANGE, PROPOSE_CHANGE, UNLIMITED, PayoutReason
-from node.tron.transactions import (
-    CancelUnfreezes,
-    ContractCall,
-    Delegate,
-    Deploy,
-    FreezeTrx,
-    Operation,
-    TronPermission,
-    TrxTransfer,
-    Undelegate,
-    UnfreezeTrx,
-    UpdatePermissions,
-    WithdrawUnfrozen,
-    operations_of,
-    read,
-)
 
 USDT: Final = "USDT"
 """The name that identifies the token's contract in the `names` mapping."""
@@ -45,7 +30,7 @@ class TransactionDescription(NamedTuple):
 
 def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> TransactionDescription:
     """Describe a transaction's raw data, using `names` for known accounts and contracts. Raises MalformedError."""
-    decoded = read(raw)
+    decoded = transactions.read(raw)
     words = _Formatter(names)
     does, danger = _operation(decoded.operation, words)
     terms = [f"is valid until {format_time(decoded.expires_ms)}"]
@@ -54,10 +39,10 @@ def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> Transactio
     if decoded.memo:
         terms.append(f"has the public memo: {decoded.memo.decode(errors='replace')}")
     dangers = [danger] if danger else []
-    if isinstance(decoded.operation, (ContractCall, Deploy)):
+    if isinstance(decoded.operation, (transactions.ContractCall, transactions.Deploy)):
         terms.append(f"costs at most {words.trx(decoded.fee_limit)} for energy")
         dangers.append("if the contract call fails, the fee is still charged")
-    if isinstance(decoded.operation, ContractCall) and decoded.operation.contract not in names:
+    if isinstance(decoded.operation, transactions.ContractCall) and decoded.operation.contract not in names:
         dangers.append(
             f"the contract {format_address(decoded.operation.contract)} is unknown: anyone can deploy a contract"
         )
@@ -85,44 +70,44 @@ class _Formatter:
             return f"{format_amount(amount)} USDT"
         return f"{amount:,} units of the token {self.who(contract)}"
 
-    def permission(self, one: TronPermission) -> str:
+    def permission(self, one: transactions.TronPermission) -> str:
         """Format a TRON account permission: its keys, and the signature threshold that they must reach."""
         keys = ", ".join(self.who(key) + (f" (weight {weight})" if weight != 1 else "") for key, weight in one.keys)
         return f"{one.threshold} of {keys}"
 
 
-def _operation(operation: Operation, words: _Formatter) -> tuple[str, str]:
+def _operation(operation: transactions.Operation, words: _Formatter) -> tuple[str, str]:
     """Return the description of an operation, and its risk (empty if it has none)."""
     owner = words.who(operation.owner)
     match operation:
-        case TrxTransfer():
+        case transactions.TrxTransfer():
             return f"{owner} pays {words.trx(operation.sun)} to {words.who(operation.to)}", _PAID
-        case ContractCall():
+        case transactions.ContractCall():
             does, danger = _call(operation, words)
             return does + (f", with {words.trx(operation.value)}" if operation.value else ""), danger
-        case Deploy():
+        case transactions.Deploy():
             return (
                 f"{owner} creates a contract from {len(operation.code):,} bytes",
                 "only the contract's code shows what it does",
             )
-        case FreezeTrx():
+        case transactions.FreezeTrx():
             return (
                 f"{owner} stakes {words.trx(operation.sun)} for {operation.resource.name.lower()}",
                 "the TRX become available 14 days after unstaking",
             )
-        case UnfreezeTrx():
+        case transactions.UnfreezeTrx():
             return f"{owner} unstakes {words.trx(operation.sun)}; they can be withdrawn after 14 days", ""
-        case WithdrawUnfrozen():
+        case transactions.WithdrawUnfrozen():
             return f"{owner} withdraws its unstaked TRX", ""
-        case CancelUnfreezes():
+        case transactions.CancelUnfreezes():
             return f"{owner} cancels its pending unstaking and stakes the TRX again", ""
-        case Delegate():
+        case transactions.Delegate():
             resource = operation.resource.name.lower()
             return f"{owner} delegates the {resource} of {words.trx(operation.sun)} to {words.who(operation.to)}", ""
-        case Undelegate():
+        case transactions.Undelegate():
             resource = operation.resource.name.lower()
             return f"{owner} reclaims the {resource} of {words.trx(operation.sun)} from {words.who(operation.to)}", ""
-        case UpdatePermissions():
+        case transactions.UpdatePermissions():
             uses = "".join(f"; {_allowed(use)} requires {words.permission(use)}" for use in operation.actives)
             danger = (
                 "any key that is not listed here loses access, and a wrong key can lock everyone out: "
@@ -132,31 +117,33 @@ def _operation(operation: Operation, words: _Formatter) -> tuple[str, str]:
             return f"{owner} gets new permissions: full control requires {control}{uses}", danger
 
 
-_OPERATION_NAMES: Final[Mapping[type[Operation], str]] = {
-    TrxTransfer: "paying TRX",
-    ContractCall: "calling contracts",
-    Deploy: "creating contracts",
-    FreezeTrx: "staking",
-    UnfreezeTrx: "unstaking",
-    WithdrawUnfrozen: "withdrawing unstaked TRX",
-    CancelUnfreezes: "cancelling unstaking",
-    Delegate: "delegating resources",
-    Undelegate: "reclaiming resources",
-    UpdatePermissions: "changing permissions",
+_OPERATION_NAMES: Final[Mapping[type[transactions.Operation], str]] = {
+    transactions.TrxTransfer: "paying TRX",
+    transactions.ContractCall: "calling contracts",
+    transactions.Deploy: "creating contracts",
+    transactions.FreezeTrx: "staking",
+    transactions.UnfreezeTrx: "unstaking",
+    transactions.WithdrawUnfrozen: "withdrawing unstaked TRX",
+    transactions.CancelUnfreezes: "cancelling unstaking",
+    transactions.Delegate: "delegating resources",
+    transactions.Undelegate: "reclaiming resources",
+    transactions.UpdatePermissions: "changing permissions",
 }
 
 
-def _allowed(use: TronPermission) -> str:
+def _allowed(use: transactions.TronPermission) -> str:
     """List the kinds of transaction that a TRON account permission allows."""
     bits = int.from_bytes(use.operations, "little")
-    known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _OPERATION_NAMES.items()}
+    known = {
+        name: int.from_bytes(transactions.operations_of(kind), "little") for kind, name in _OPERATION_NAMES.items()
+    }
     names = [name for name, bit in known.items() if bits & bit]
     if more := (bits & ~sum(known.values())).bit_count():
         names.append(f"{more} unknown transaction types")
     return ", ".join(names) or "nothing"
 
 
-def _call(call: ContractCall, words: _Formatter) -> tuple[str, str]:
+def _call(call: transactions.ContractCall, words: _Formatter) -> tuple[str, str]:
     owner = words.who(call.owner)
     contract = words.who(call.contract)
     for function, describe in _CALLS.items():
@@ -183,7 +170,7 @@ def _address(text: str) -> Address:
     return Address(bytes.fromhex(text[2:]))
 
 
-def _pays(words: _Formatter, call: ContractCall, to: str, amount: int) -> str:
+def _pays(words: _Formatter, call: transactions.ContractCall, to: str, amount: int) -> str:
     return f"{words.who(call.owner)} pays {words.token(call.contract, amount)} to {words.who(_address(to))}"
 
 
@@ -192,7 +179,7 @@ _REASONS: Final[Mapping[int, str]] = {
 }
 
 
-def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
+def _routes(words: _Formatter, call: transactions.ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
     name, to, amount, reason = decoded[:4]
     purpose = _REASONS.get(reason, "")
     does = (
@@ -205,7 +192,7 @@ def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tu
     )
 
 
-def _changes(words: _Formatter, call: ContractCall, verb: str, decoded: Sequence[Any]) -> str:
+def _changes(words: _Formatter, call: transactions.ContractCall, verb: str, decoded: Sequence[Any]) -> str:
     compliance, pauser, payment, day, recipient = decoded
     each = "" if recipient == UNLIMITED else f", {format_amount(recipient)} USDT per recipient and day"
     return (
@@ -215,7 +202,7 @@ def _changes(words: _Formatter, call: ContractCall, verb: str, decoded: Sequence
     )
 
 
-_CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
+_CALLS: Final[Mapping[str, Callable[[_Formatter, transactions.ContractCall, Sequence[Any]], tuple[str, str]]]] = {
     "transfer(address,uint256)": lambda words, call, decoded: (_pays(words, call, *decoded), _PAID),
     "approve(address,uint256)": lambda words, call, decoded: (
         (

@@ -8,17 +8,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from nacl.bindings import (
-    crypto_aead_xchacha20poly1305_ietf_decrypt,
-    crypto_aead_xchacha20poly1305_ietf_encrypt,
-    crypto_box_seal,
-    crypto_box_seal_open,
-    crypto_pwhash_alg,
-    crypto_pwhash_ALG_ARGON2ID13,
-    crypto_scalarmult_base,
-    crypto_sign_ed25519_pk_to_curve25519,
-    crypto_sign_ed25519_sk_to_curve25519,
-)
+from nacl import bindings
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as NoMemory
 
@@ -61,20 +51,22 @@ def to_passphrase(
     salt = random(16)
     nonce = random(_NONCE)
     blank = Recipient(b"", *cost, salt, b"")
-    sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(secret, _associated(session, blank), nonce, _key(blank, phrase))
+    sealed = bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(
+        secret, _associated(session, blank), nonce, _key(blank, phrase)
+    )
     return Recipient(b"", *cost, salt, nonce + sealed)
 
 
 def to_identity(secret: bytes, public: bytes) -> Recipient:
     """Encrypt a session's secret for a node's public key. Raises UsageError for an invalid key."""
     try:
-        box = crypto_sign_ed25519_pk_to_curve25519(public)
+        box = bindings.crypto_sign_ed25519_pk_to_curve25519(public)
     except CryptoError as error:
         raise UsageError(
             f"{public.hex()} is not a valid public key: use the identity that `lucid-node` shows on the recipient's "
             "node"
         ) from error
-    return Recipient(public, 0, 0, b"", crypto_box_seal(secret, box))
+    return Recipient(public, 0, 0, b"", bindings.crypto_box_seal(secret, box))
 
 
 def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
@@ -85,7 +77,7 @@ def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
             sealed = recipient.sealed[_NONCE:]
             try:
                 key = _key(recipient, phrase)
-                return crypto_aead_xchacha20poly1305_ietf_decrypt(
+                return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
                     sealed, _associated(handover.session, recipient), nonce, key
                 )
             except (CryptoError, ValueError):
@@ -97,9 +89,9 @@ def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:
     """Decrypt the session's secret with an identity key. Raises CheckFailedError if it is for other recipients."""
     for recipient in handover.recipients:
         if recipient.key == identity.public:
-            key = crypto_sign_ed25519_sk_to_curve25519(identity.secret)
+            key = bindings.crypto_sign_ed25519_sk_to_curve25519(identity.secret)
             try:
-                return crypto_box_seal_open(recipient.sealed, crypto_scalarmult_base(key), key)
+                return bindings.crypto_box_seal_open(recipient.sealed, bindings.crypto_scalarmult_base(key), key)
             except (CryptoError, ValueError):
                 break
     names = ", ".join(recipient.key.hex() for recipient in handover.recipients)
@@ -114,9 +106,11 @@ def _associated(session: SessionId, recipient: Recipient) -> bytes:
 
 
 def _key(recipient: Recipient, phrase: bytes) -> bytes:
-    algorithm = crypto_pwhash_ALG_ARGON2ID13
+    algorithm = bindings.crypto_pwhash_ALG_ARGON2ID13
     try:
-        return bytes(crypto_pwhash_alg(32, phrase, recipient.salt, recipient.passes, recipient.memory, algorithm))
+        return bytes(
+            bindings.crypto_pwhash_alg(32, phrase, recipient.salt, recipient.passes, recipient.memory, algorithm)
+        )
     except NoMemory as error:
         raise UnavailableError(
             f"checking the passphrase briefly needs {recipient.memory >> 20} MB of memory: close other programs"

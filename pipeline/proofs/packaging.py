@@ -19,17 +19,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from pipeline.proofs import repacked
 from pipeline.proofs.archive import VERSION_NAME, Entry, header, optional_files
-from pipeline.proofs.repacked import (
-    PackagingError,
-    bundle_files,
-    by_name,
-    damaged,
-    encode_bundle,
-    is_encoded_as,
-    is_tar_header,
-    tar_files,
-)
 
 LAYERS_MAX: Final = 4
 GROWTH_MAX: Final = 2
@@ -85,7 +76,7 @@ def unpack_bundle(file: memoryview) -> Unpacked:
                 return Unpacked(memoryview(b""), tuple(layers), problem)
             layers.append(kind)
             data = inner
-    except PackagingError as error:
+    except repacked.PackagingError as error:
         return Unpacked(memoryview(b""), tuple(layers), str(error))
     return Unpacked(data, tuple(layers))
 
@@ -98,7 +89,7 @@ def name_beside(page: memoryview) -> str | None:
 
 def _kind_of(data: memoryview) -> str | None:
     start = bytes(data[:_BLOCK])
-    if is_tar_header(start):
+    if repacked.is_tar_header(start):
         return "tar"
     if start.startswith(b"\x1f\x8b\x08"):
         return "gzip"
@@ -117,29 +108,29 @@ def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | None:
         case "gzip":
             return _spool(_gunzip(data), most)
         case "zip":
-            files = by_name(_zip_files(data, most))
-            extracted = bundle_files(files)
-            return _only_bundle(files) if extracted is None else _spool(encode_bundle(extracted), most)
+            files = repacked.by_name(_zip_files(data, most))
+            extracted = repacked.bundle_files(files)
+            return _only_bundle(files) if extracted is None else _spool(repacked.encode_bundle(extracted), most)
         case "page":
             return _from_page(data)
         case _:
-            raise PackagingError(f"it is packed with {kind}: unpack it first")
+            raise repacked.PackagingError(f"it is packed with {kind}: unpack it first")
 
 
 def _from_tar(data: memoryview, most: int) -> memoryview | None:
     try:
-        listed = list(tar_files(data))
-    except PackagingError:
+        listed = list(repacked.tar_files(data))
+    except repacked.PackagingError:
         if _starts_as_bundle(data):
             return None  # nobody repacked it, so the verifier reports where it is damaged
         raise
     if _starts_as_bundle(data) and optional_files(bytes(listed[0].data)) is None:
         return None  # the verifier reports the unknown layout
-    files = by_name(listed)
-    extracted = bundle_files(files)
+    files = repacked.by_name(listed)
+    extracted = repacked.bundle_files(files)
     if extracted is None:
         return _only_bundle(files)
-    return None if is_encoded_as(data, extracted) else _spool(encode_bundle(extracted), most)
+    return None if repacked.is_encoded_as(data, extracted) else _spool(repacked.encode_bundle(extracted), most)
 
 
 def _starts_as_bundle(data: memoryview) -> bool:
@@ -153,9 +144,11 @@ def _only_bundle(files: Mapping[str, memoryview]) -> memoryview:
     bundles = [data for kind, data in kinds if _starts_as_bundle(data) or (kind == "page" and _embedded(data)[0])]
     bundles = bundles or [data for kind, data in kinds if kind not in {None, "page"}]
     if not bundles:
-        raise PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
+        raise repacked.PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
     if len(bundles) > 1:
-        raise PackagingError("the archive contains several bundles or archives: unpack it, and check them one by one")
+        raise repacked.PackagingError(
+            "the archive contains several bundles or archives: unpack it, and check them one by one"
+        )
     return bundles[0]
 
 
@@ -169,13 +162,13 @@ def _embedded(page: memoryview) -> tuple[bytes, bool]:
 def _from_page(page: memoryview) -> memoryview:
     text, is_whole = _embedded(page)
     if not is_whole or len(text) % 4:
-        raise damaged("web page")
+        raise repacked.damaged("web page")
     if not text:
-        raise PackagingError(EMPTY_PAGE)
+        raise repacked.PackagingError(EMPTY_PAGE)
     try:
         return memoryview(b64decode(text, validate=True))
     except binascii.Error:
-        raise damaged("web page") from None
+        raise repacked.damaged("web page") from None
 
 
 def _gunzip(data: memoryview) -> Iterator[bytes]:
@@ -186,13 +179,13 @@ def _gunzip(data: memoryview) -> Iterator[bytes]:
             while pending:
                 yield inflater.decompress(pending, _PIECE)
                 if inflater.unused_data:
-                    raise damaged("gzip file")
+                    raise repacked.damaged("gzip file")
                 pending = inflater.unconsumed_tail
         yield inflater.flush()
     except zlib.error:
-        raise damaged("gzip file") from None
+        raise repacked.damaged("gzip file") from None
     if not inflater.eof:
-        raise damaged("gzip file")
+        raise repacked.damaged("gzip file")
 
 
 def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
@@ -206,16 +199,16 @@ def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
         with zipfile.ZipFile(_ViewFile(data)) as archive:
             members = [member for member in archive.infolist() if not member.filename.endswith(("/", "\\"))]
             if any(member.flag_bits & 1 for member in members):
-                raise PackagingError("the ZIP file has a password: unpack it first")
+                raise repacked.PackagingError("the ZIP file has a password: unpack it first")
             if not all(_is_readable(member, data) for member in members):
-                raise damaged("ZIP file")
+                raise repacked.damaged("ZIP file")
             if (total := sum(member.file_size for member in members)) > most:
                 raise _too_large()
             content = _spool(pieces(), most)
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError, struct.error):
-        raise damaged("ZIP file") from None
+        raise repacked.damaged("ZIP file") from None
     if len(content) != total:
-        raise damaged("ZIP file")
+        raise repacked.damaged("ZIP file")
     at = 0
     for member in members:
         yield Entry(member.filename, content[at : at + member.file_size])
@@ -231,8 +224,8 @@ def _is_readable(member: zipfile.ZipInfo, data: memoryview) -> bool:
     return is_supported and has_same_content and not (flags ^ member.flag_bits) & _SHARED_FLAGS
 
 
-def _too_large() -> PackagingError:
-    return PackagingError("it unpacks to far more data than a bundle of its size: ask for the original file")
+def _too_large() -> repacked.PackagingError:
+    return repacked.PackagingError("it unpacks to far more data than a bundle of its size: ask for the original file")
 
 
 def _spool(parts: Iterable[bytes | memoryview], most: int) -> memoryview:

@@ -39,13 +39,6 @@ from node.chain.voting.governance import (
     tallies,
     voters,
 )
-from node.chain.voting.governance_calls import (
-    GovernanceOverview,
-    GovernArguments,
-    GovernedParameter,
-    GovernResult,
-    ProposalRow,
-)
 from node.chain.voting.governed_parameters import describe_parameters, find_parameter, value_problem
 from node.console import format_time
 from node.control.declaration import NoFields
@@ -67,7 +60,7 @@ class _Outlook(NamedTuple):
 
     height: int
     periods: Periods
-    parameters: Sequence[GovernedParameter]
+    parameters: Sequence[governance_calls.GovernedParameter]
 
 
 class _GovernanceCall(NamedTuple):
@@ -91,7 +84,7 @@ class GovernanceApi:
         control.register(governance_calls.GOVERNANCE, self._overview)
         control.register(governance_calls.GOVERN, self._govern)
 
-    async def _overview(self, _request: Request[NoFields]) -> GovernanceOverview:
+    async def _overview(self, _request: Request[NoFields]) -> governance_calls.GovernanceOverview:
         """Return the parameters, the payout signers and the proposals."""
         executor = self._chain.executor
         head = self._chain.head
@@ -120,7 +113,7 @@ class GovernanceApi:
             ],
         }
 
-    async def _parameters(self) -> list[GovernedParameter]:
+    async def _parameters(self) -> list[governance_calls.GovernedParameter]:
         executor, participant = self._chain.executor, self._chain.participant
         recorded = await parameters(executor, self._chain.head)
         return describe_parameters(recorded, participant.spec, participant.next()[0], executor.spec)
@@ -135,7 +128,7 @@ class GovernanceApi:
 
     def _format_proposal(
         self, proposal: Proposal, count: BallotCount, electorate: tuple[int, bool], outlook: _Outlook
-    ) -> ProposalRow:
+    ) -> governance_calls.ProposalRow:
         """Describe a proposal. `until` is the earliest time at which its state can end."""
         eligible, may_vote = electorate
         height, periods, rows = outlook
@@ -161,7 +154,7 @@ class GovernanceApi:
 
     # ------------------------------------------------------------------ transactions
 
-    async def _govern(self, request: Request[GovernArguments]) -> GovernResult:
+    async def _govern(self, request: Request[governance_calls.GovernArguments]) -> governance_calls.GovernResult:
         """Propose, vote or execute, and wait for finality. With `look`, only report the cost."""
         call = await self._build_call(request)
         account = self._outbox.address
@@ -170,7 +163,7 @@ class GovernanceApi:
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
             await self._outbox.delete_finished(key)  # check the request against the contracts' current state
             status = None
-        result: GovernResult = {
+        result: governance_calls.GovernResult = {
             "proposal": call.proposal.name.hex(),
             "account": account.hex(),
             "takes": None,
@@ -198,7 +191,7 @@ class GovernanceApi:
                 break
         return result
 
-    async def _build_call(self, request: Request[GovernArguments]) -> _GovernanceCall:
+    async def _build_call(self, request: Request[governance_calls.GovernArguments]) -> _GovernanceCall:
         """Return the contract call for a request. Raises UsageError."""
         match request.args["do"]:
             case "propose":
@@ -219,7 +212,7 @@ class GovernanceApi:
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
 
-    async def _change(self, request: Request[GovernArguments]) -> tuple[Address, bytes, str | None]:
+    async def _change(self, request: Request[governance_calls.GovernArguments]) -> tuple[Address, bytes, str | None]:
         """Return the target and data of the proposed change, and why it would have no effect.
 
         The change is tried on its target first, so that no vote is held on an impossible one.
@@ -243,7 +236,7 @@ class GovernanceApi:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return *change, problem
 
-    async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
+    async def _find_proposal(self, request: Request[governance_calls.GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         periods = await periods_of(self._chain.executor, self._chain.head)

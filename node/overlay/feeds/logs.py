@@ -23,6 +23,7 @@ from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.reasons import Acceptance
 from consensus.signing import KeyPair, domain
+from node.overlay import machine
 from node.overlay.feeds.entries import (
     DOMAIN,
     LIFETIME,
@@ -41,22 +42,11 @@ from node.overlay.feeds.entries import (
 from node.overlay.feeds.log_set import LogSet
 from node.overlay.feeds.own_log import Append, AppendRefused, OwnLogWriter
 from node.overlay.feeds.stored_log_set import StoredLogSet
-from node.overlay.machine import (
-    Action,
-    Finished,
-    Noted,
-    Persist,
-    Rejected,
-    SetTimer,
-    TimerKey,
-    Unreadable,
-    Verify,
-)
 from node.overlay.rows import RowAccess, RowKey, walk
 
 TABLE: Final = "logs"
 DAY: Final = 86_400_000
-SWEEP: TimerKey = ("logs", "sweep")
+SWEEP: machine.TimerKey = ("logs", "sweep")
 
 INDEX_SHARE: Final = 20
 AUTHOR_BYTES: Final = 64 << 10
@@ -155,7 +145,7 @@ class EntryCheck(NamedTuple):
 
 _NEVER: Final = Millis((1 << 64) - 1)
 
-Out: TypeAlias = Action | Announce
+Out: TypeAlias = machine.Action | Announce
 Records: TypeAlias = Iterable[tuple[tuple[int | str | bytes, ...], bytes]]
 
 
@@ -171,7 +161,7 @@ class Logs:
         me: NodeId,
         keys: KeyPair,
         network: Network,
-        verify: Verify,
+        verify: machine.Verify,
         admitted: Callable[[NodeId], bool],
         *,
         keeps: Callable[[NodeId], bool] = _nobody,
@@ -207,7 +197,7 @@ class Logs:
             records = [row for kind in kinds for row in walk(rows, TABLE, kind)]
         for key, value in records:
             self._load(key, value)
-        self._resumed: list[Persist] = []
+        self._resumed: list[machine.Persist] = []
         for log in LogName:
             self._resumed += self._pen.resume(log, self.shelf(log).chain(me), restored=restored)
 
@@ -254,10 +244,10 @@ class Logs:
         """Return the initial actions, deleting entries that expired while the node was offline."""
         out: list[Out] = [*self._resumed]
         if self._unreadable:
-            out.append(Noted(Unreadable(self._unreadable)))
+            out.append(machine.Noted(machine.Unreadable(self._unreadable)))
         return out + self._sweep(now, revising=True)
 
-    def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
+    def on_timer(self, now: Millis, key: machine.TimerKey) -> list[Out]:
         """Delete expired entries."""
         return self._sweep(now) if key == SWEEP else []
 
@@ -273,9 +263,9 @@ class Logs:
             case ReadDirectory(author):
                 chain = self.directory.chain(author)
                 live = chain and chain[0].expiry > now
-                return [Finished(call, decode_item(chain[0]) if live else None)]
+                return [machine.Finished(call, decode_item(chain[0]) if live else None)]
             case ReadLog(author, log):
-                return [Finished(call, bodies(self.shelf(log).chain(author), now))]
+                return [machine.Finished(call, bodies(self.shelf(log).chain(author), now))]
             case _:
                 raise TypeError(f"{type(order).__name__} is not a log command")
 
@@ -283,7 +273,7 @@ class Logs:
         """Validate a gossip message on the "directory" topic. Return the verdict and any actions."""
         checked = self.check(now, data)
         if checked.acceptance is Acceptance.REJECT:
-            return Acceptance.REJECT, [Noted(Rejected(author_peer, checked.reason))]
+            return Acceptance.REJECT, [machine.Noted(machine.Rejected(author_peer, checked.reason))]
         if checked.acceptance is Acceptance.ACCEPT:
             author = checked.chain[0].author
             window = now // self._limits.changes_window_ms
@@ -350,7 +340,7 @@ class Logs:
         out = self._flag(rival, item) if rival is not None else []
         out += self._take(shelf, held, checked.chain)
         if item.author == self.me and (moved := self._pen.on_own_entry(item, rival=rival is not None)):
-            out += [moved, Noted(Outrun(item.log, self._pen.epoch(item.log)))]
+            out += [moved, machine.Noted(Outrun(item.log, self._pen.epoch(item.log)))]
         return out
 
     def _full(self, log: LogName, held: Chain) -> bool:
@@ -364,7 +354,7 @@ class Logs:
     def _store(self, item: LogItem, value: bytes | None) -> list[Out]:
         """Write an entry's row, or delete it if `value` is None."""
         if self._rows is None or item.log is not LogName.INDEX:
-            return [Persist(TABLE, _key(item), value)]
+            return [machine.Persist(TABLE, _key(item), value)]
         return [*self._rows.put(TABLE, _key(item), value)]
 
     def _decline(self, peer: NodeId, item: LogItem) -> list[Out]:
@@ -373,7 +363,7 @@ class Logs:
         if len(self._declined) >= self._limits.declined:
             del self._declined[next(iter(self._declined))]
         self._declined[item.digest] = (item.log, item.author)
-        return [Noted(Unadmitted(peer, item.author))]
+        return [machine.Noted(Unadmitted(peer, item.author))]
 
     def _flag(self, rival: LogItem, item: LogItem) -> list[Out]:
         key = (item.log, item.author)
@@ -382,7 +372,7 @@ class Logs:
         self._forks[key] = (rival.raw, item.raw)
         proof = encode([rival.raw, item.raw])
         fact = Forked(item.author, item.log, rival.raw, item.raw)
-        return [Persist(TABLE, ("fork", int(item.log), item.author), proof), Noted(fact)]
+        return [machine.Persist(TABLE, ("fork", int(item.log), item.author), proof), machine.Noted(fact)]
 
     def _take(self, shelf: LogSet, held: Chain, alone: Chain) -> list[Out]:
         merged = merge(held, alone)
@@ -394,7 +384,7 @@ class Logs:
         if item.log is LogName.INDEX and len(merged) != len(held) + 1:
             kept = {left.seq for left in merged}
             out += [write for gone in held if gone.seq not in kept for write in self._store(gone, None)]
-        out.append(Noted(Learned(item)))
+        out.append(machine.Noted(Learned(item)))
         return out + self._schedule(item.expiry)
 
     # Expiry
@@ -405,7 +395,7 @@ class Logs:
         if self._sweep_at and at >= self._sweep_at:
             return []
         self._sweep_at = at
-        return [SetTimer(SWEEP, Millis(at))]
+        return [machine.SetTimer(SWEEP, Millis(at))]
 
     def _sweep(self, now: Millis, *, revising: bool = False) -> list[Out]:
         tick = now - now % self._limits.sweep_ms
@@ -437,7 +427,7 @@ class Logs:
         out = [write for item in chain if item.expiry <= tick for write in self._store(item, None)]
         if not left and (log, author) in self._forks:
             del self._forks[log, author]
-            out.append(Persist(TABLE, ("fork", int(log), author), None))
+            out.append(machine.Persist(TABLE, ("fork", int(log), author), None))
         return out
 
     # Our own entries
@@ -446,7 +436,7 @@ class Logs:
         log = order.log
         shelf = self.shelf(log)
         if reason := self._pen.refusal(now, shelf.chain(self.me), order):
-            return [Finished(call, AppendRefused(reason))]
+            return [machine.Finished(call, AppendRefused(reason))]
         out: list[Out] = []
         notices: list[Out] = []
         entries, position = self._pen.write(shelf.chain(self.me), order)
@@ -457,8 +447,8 @@ class Logs:
         out.append(self._pen.move(log, position))
         size = sum([len(item.raw) for item in shelf.chain(self.me)])
         if log is LogName.INDEX and size > self._limits.snapshot_bytes:
-            notices.append(Noted(SnapshotDue(log, size)))
-        return [*out, *notices, Finished(call, position.previous)]
+            notices.append(machine.Noted(SnapshotDue(log, size)))
+        return [*out, *notices, machine.Finished(call, position.previous)]
 
     # Loading from the store
 

@@ -18,30 +18,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
+from node.overlay.kademlia import queries
 from node.overlay.kademlia.answers import PING_FRAME, DhtServer, Quota, QuotaLimits
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
 from node.overlay.kademlia.published import PublishedRecords, PublishLimits
-from node.overlay.kademlia.queries import (
-    Bootstrap,
-    Declined,
-    DhtCall,
-    FindNode,
-    FindProviders,
-    GetValue,
-    Located,
-    LookedUp,
-    NodesFound,
-    Order,
-    Provide,
-    ProvidersFound,
-    ProvisionTold,
-    PutValue,
-    TableFilled,
-    ValueFound,
-    Withdraw,
-    provide_message,
-    put_message,
-)
 from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, key_position, point
 from node.overlay.kademlia.stored_values import (
     ProviderRecords,
@@ -61,14 +41,14 @@ if TYPE_CHECKING:
 SWEEP: Final = ("dht", "sweep")
 UPKEEP: Final = ("dht", "upkeep")
 
-_KINDS: Final[dict[type[Order], tuple[str, str, KadType]]] = {
+_KINDS: Final[dict[type[queries.Order], tuple[str, str, KadType]]] = {
     # The LookedUp kind for a host command, the kind for a maintenance task, and the request type of the lookup.
-    FindNode: ("find_node", "refresh", KadType.FIND_NODE),
-    PutValue: ("put_value", "republish", KadType.FIND_NODE),
-    GetValue: ("get_value", "get_value", KadType.GET_VALUE),
-    Provide: ("provide", "republish", KadType.FIND_NODE),
-    FindProviders: ("find_providers", "find_providers", KadType.GET_PROVIDERS),
-    Bootstrap: ("join", "join", KadType.FIND_NODE),
+    queries.FindNode: ("find_node", "refresh", KadType.FIND_NODE),
+    queries.PutValue: ("put_value", "republish", KadType.FIND_NODE),
+    queries.GetValue: ("get_value", "get_value", KadType.GET_VALUE),
+    queries.Provide: ("provide", "republish", KadType.FIND_NODE),
+    queries.FindProviders: ("find_providers", "find_providers", KadType.GET_PROVIDERS),
+    queries.Bootstrap: ("join", "join", KadType.FIND_NODE),
 }
 _PING: Final = KadMessage(KadType.PING)
 
@@ -97,7 +77,7 @@ class _Question(NamedTuple):
     peer: NodeId
     kind: KadType
     key: bytes
-    call: DhtCall | None
+    call: queries.DhtCall | None
     sent: Millis
 
 
@@ -126,8 +106,8 @@ class Dht:
         self._provisions = ProviderRecords(limits.stored)
         self._ours = PublishedRecords(rng, limits.ours, kept)
         self._open: dict[int, _Question] = {}  # by exchange, oldest first
-        self._calls: dict[DhtCall, None] = {}
-        self._routines: dict[tuple[str, bytes], Order] = {}  # maintenance tasks, run one at a time
+        self._calls: dict[queries.DhtCall, None] = {}
+        self._routines: dict[tuple[str, bytes], queries.Order] = {}  # maintenance tasks, run one at a time
         self._strangers = UnknownPeers(self.table, limits.routing)
         self._up: dict[NodeId, None] = {}
         self._quota = Quota(limits.quota)
@@ -145,7 +125,7 @@ class Dht:
         self._ours.start(now)
         actions: list[Action] = [SetTimer(UPKEEP, Millis(now + self._rng.randrange(1, self._limits.upkeep_ms)))]
         if self._seeds:
-            self._routines["join", b""] = Bootstrap(self._seeds)
+            self._routines["join", b""] = queries.Bootstrap(self._seeds)
             self._run_routines(now, actions)
         return actions
 
@@ -203,15 +183,17 @@ class Dht:
         self._up.pop(peer, None)
         return []
 
-    def on_command(self, now: Millis, call: int, order: Order) -> list[Action]:
+    def on_command(self, now: Millis, call: int, order: queries.Order) -> list[Action]:
         """Handle one of the commands in queries.py."""
         most = self._limits.calls
         if len(self._calls) >= most:
-            return [Finished(call, Declined(f"{most} lookups are already in progress: retry when one has finished"))]
-        if not isinstance(order, Bootstrap):
-            key = order.target if isinstance(order, FindNode) else order.key
+            return [
+                Finished(call, queries.Declined(f"{most} lookups are already in progress: retry when one has finished"))
+            ]
+        if not isinstance(order, queries.Bootstrap):
+            key = order.target if isinstance(order, queries.FindNode) else order.key
             if not 0 < len(key) <= KAD_LIMITS.key_bytes_max:
-                return [Finished(call, Declined(f"a key must have 1 to {KAD_LIMITS.key_bytes_max} bytes"))]
+                return [Finished(call, queries.Declined(f"a key must have 1 to {KAD_LIMITS.key_bytes_max} bytes"))]
         return self._carry_out(now, call, order)
 
     # ---- results of our own exchanges ----
@@ -262,14 +244,14 @@ class Dht:
                     return known if record.key == waiting.key else None
         return self._values.validate(now, waiting.key, record.value) if record.key == waiting.key else None
 
-    def _take(self, call: DhtCall, peer: NodeId, message: KadMessage, value: ValidatedValue | None) -> None:
+    def _take(self, call: queries.DhtCall, peer: NodeId, message: KadMessage, value: ValidatedValue | None) -> None:
         call.lookup.on_response(peer, call.learn(message.closer))
         match call.order:
-            case GetValue():
+            case queries.GetValue():
                 if value is not None:
                     call.held[peer] = call.shown = value
                     call.lookup.done = call.lookup.done or len(call.held) >= self._limits.quorum
-            case FindProviders():
+            case queries.FindProviders():
                 for node in call.learn(message.providers):
                     if len(call.providers) < self._limits.providers:
                         call.providers[node] = call.addresses.get(node, ())
@@ -317,7 +299,7 @@ class Dht:
 
     # ---- sending requests ----
 
-    def _send(self, now: Millis, peer: NodeId, asked: KadMessage, frame: bytes, call: DhtCall | None) -> Send:
+    def _send(self, now: Millis, peer: NodeId, asked: KadMessage, frame: bytes, call: queries.DhtCall | None) -> Send:
         exchange = self._next_exchange()
         self._open[exchange] = _Question(peer, asked.type, asked.key, call, now)
         return Send(peer, Channel.DHT, frame, exchange)
@@ -335,7 +317,7 @@ class Dht:
         self,
         now: Millis,
         call: int | None,
-        order: Order,
+        order: queries.Order,
         key: bytes,
         seeds: Sequence[NodeId] = (),
         value: ValidatedValue | None = None,
@@ -345,7 +327,7 @@ class Dht:
         self.table.touch(now, target)
         seeds = seeds or self.table.closest(target, self._limits.lookup.k) or self._seeds
         lookup = Lookup(now, target, seeds[: self._limits.seeds], self._me, self._limits.lookup)
-        begun = DhtCall(now, call, order, kind if call is not None else routine, key, asks, lookup)
+        begun = queries.DhtCall(now, call, order, kind if call is not None else routine, key, asks, lookup)
         begun.value = value
         self._calls[begun] = None
         if asks is KadType.GET_VALUE and (held := self._values.get(now, key)) is not None:
@@ -354,52 +336,52 @@ class Dht:
         self._ask(now, begun, actions)
         return actions
 
-    def _ask(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
+    def _ask(self, now: Millis, call: queries.DhtCall, actions: list[Action]) -> None:
         """Send a lookup's due requests, or start the command's next stage if the lookup has finished."""
         lookup = call.lookup
         asked = KadMessage(call.request, call.key)
         for node in lookup.due(now):
             where = call.addresses.get(node)
             if where and node not in self._up:
-                actions.append(Noted(Located(node, where)))
+                actions.append(Noted(queries.Located(node, where)))
             actions.append(self._send(now, node, asked, call.frame, call))
         if lookup.done:
             self._on_lookup_done(now, call, actions)
         else:
             self._arm(lookup.wake(), actions)
 
-    def _on_lookup_done(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
+    def _on_lookup_done(self, now: Millis, call: queries.DhtCall, actions: list[Action]) -> None:
         """Complete a DHT command using the nearest peers that its lookup found."""
         nearest = call.lookup.nearest()
         effort = call.effort(now)
         match call.order:
-            case FindNode(target, is_key):
+            case queries.FindNode(target, is_key):
                 is_found = bool(nearest) and (is_key or nearest[0] == target)
-                self._finish(now, call, NodesFound(tuple(nearest), is_found, effort), is_found, actions)
-            case PutValue() if call.value is not None:
+                self._finish(now, call, queries.NodesFound(tuple(nearest), is_found, effort), is_found, actions)
+            case queries.PutValue() if call.value is not None:
                 self._store_on_nearest(now, call, call.value, nearest, actions)
-            case GetValue():
+            case queries.GetValue():
                 self._finish(now, call, self._repair(now, call, actions), bool(call.held), actions)
-            case Provide(key):
-                frame = encode_kad(provide_message(key, self._me, self._locate(self._me)))
+            case queries.Provide(key):
+                frame = encode_kad(queries.provide_message(key, self._me, self._locate(self._me)))
                 actions += [Send(node, Channel.DHT, frame) for node in nearest]
-                self._finish(now, call, ProvisionTold(len(nearest), effort), bool(nearest), actions)
-            case FindProviders():
+                self._finish(now, call, queries.ProvisionTold(len(nearest), effort), bool(nearest), actions)
+            case queries.FindProviders():
                 for node, where in self._provisions.of(now, call.key):
                     call.providers.setdefault(node, where)
                 found_all = tuple(call.providers.items())[: self._limits.providers]
-                self._finish(now, call, ProvidersFound(found_all, effort), bool(found_all), actions)
+                self._finish(now, call, queries.ProvidersFound(found_all, effort), bool(found_all), actions)
             case _:
                 self._refresh_stale(now)
-                self._finish(now, call, TableFilled(len(self.table), effort), bool(nearest), actions)
+                self._finish(now, call, queries.TableFilled(len(self.table), effort), bool(nearest), actions)
 
-    def _repair(self, now: Millis, call: DhtCall, actions: list[Action]) -> ValueFound:
+    def _repair(self, now: Millis, call: queries.DhtCall, actions: list[Action]) -> queries.ValueFound:
         """Send the newest value to a bounded number of the peers that returned an older one."""
         best = call.best()
         if best is None:
             return call.value_found(now, 0)
         outdated = call.outdated(self._limits.repairs)
-        message = put_message(call.key, best)
+        message = queries.put_message(call.key, best)
         frame = encode_kad(message)
         for node in outdated:
             if node == self._me:
@@ -410,7 +392,7 @@ class Dht:
         return call.value_found(now, len(outdated))
 
     def _store_on_nearest(
-        self, now: Millis, call: DhtCall, value: ValidatedValue, nearest: list[NodeId], actions: list[Action]
+        self, now: Millis, call: queries.DhtCall, value: ValidatedValue, nearest: list[NodeId], actions: list[Action]
     ) -> None:
         """Store a value on the k nearest nodes, including this one if it is among them."""
         target = point(call.key)
@@ -420,7 +402,7 @@ class Dht:
             call.stored += kept is ValueStoreResult.YES
             call.newer = self._values.get(now, call.key) if kept is ValueStoreResult.OLDER else None
             call.contacted += 1
-        message = put_message(call.key, value)
+        message = queries.put_message(call.key, value)
         frame = encode_kad(message)
         call.pending = {}
         for node in nearest:
@@ -432,32 +414,34 @@ class Dht:
             self._arm(Millis(now + self._limits.timeout_ms), actions)
         self._finish_if_stored(now, call, actions)
 
-    def _finish_if_stored(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
+    def _finish_if_stored(self, now: Millis, call: queries.DhtCall, actions: list[Action]) -> None:
         if not call.pending:
             self._finish(now, call, call.value_put(now), call.stored > 0, actions)
 
-    def _finish(self, now: Millis, call: DhtCall, result: object, ok: bool, actions: list[Action]) -> None:
+    def _finish(self, now: Millis, call: queries.DhtCall, result: object, ok: bool, actions: list[Action]) -> None:
         del self._calls[call]
         lookup = call.lookup
-        actions.append(Noted(LookedUp(call.routine, call.key, ok, lookup.hops(), lookup.queries, now - call.started)))
+        actions.append(
+            Noted(queries.LookedUp(call.routine, call.key, ok, lookup.hops(), lookup.queries, now - call.started))
+        )
         if call.number is not None:
             actions.append(Finished(call.number, result))
         self._run_routines(now, actions)
 
     # ---- commands ----
 
-    def _carry_out(self, now: Millis, call: int | None, order: Order) -> list[Action]:
+    def _carry_out(self, now: Millis, call: int | None, order: queries.Order) -> list[Action]:
         match order:
-            case FindNode(target, is_key):
+            case queries.FindNode(target, is_key):
                 return self._begin(now, call, order, target if is_key else peer_id(NodeId(target)))
-            case Bootstrap(peers):
+            case queries.Bootstrap(peers):
                 return self._begin(now, call, order, peer_id(self._me), seeds=peers)
-            case GetValue(key) | FindProviders(key):
+            case queries.GetValue(key) | queries.FindProviders(key):
                 return self._begin(now, call, order, key)
-            case Provide(key):
+            case queries.Provide(key):
                 noted = self._ours.provide(now, key)
                 return self._full(call) if noted is None else noted + self._begin(now, call, order, key)
-            case PutValue(key, content):
+            case queries.PutValue(key, content):
                 value = self._values.validate(now, key, content)
                 if value is not None:
                     noted = self._ours.put(now, key, content)
@@ -465,9 +449,9 @@ class Dht:
                         self._full(call) if noted is None else noted + self._begin(now, call, order, key, value=value)
                     )
                 if call is not None:
-                    return [Finished(call, Declined("no validator currently accepts this value for this key"))]
+                    return [Finished(call, queries.Declined("no validator currently accepts this value for this key"))]
                 return self._ours.withdraw(key)  # it has expired in the meantime
-            case Withdraw(key):
+            case queries.Withdraw(key):
                 for kind in ("PutValue", "Provide"):
                     self._routines.pop((kind, key), None)
                 actions = self._ours.withdraw(key)
@@ -478,7 +462,7 @@ class Dht:
         return (
             []
             if call is None
-            else [Finished(call, Declined(f"{most} keys are already being republished: withdraw one"))]
+            else [Finished(call, queries.Declined(f"{most} keys are already being republished: withdraw one"))]
         )
 
     # ---- maintenance ----
@@ -490,7 +474,7 @@ class Dht:
             self._routines[type(order).__name__, order.key] = order
         self._refresh_stale(now)
         if not len(self.table) and self._seeds:
-            self._routines["join", b""] = Bootstrap(self._seeds)
+            self._routines["join", b""] = queries.Bootstrap(self._seeds)
         self._run_routines(now, actions)
         jitter = self._rng.randrange(self._limits.upkeep_ms // 8)
         actions.append(SetTimer(UPKEEP, Millis(now + self._limits.upkeep_ms - jitter)))
@@ -499,7 +483,7 @@ class Dht:
         for index in self.table.stale(now):
             node = self.table.random_node_in(index, self._rng)
             if node is not None:
-                self._routines["refresh", index.to_bytes(2, "big")] = FindNode(node)
+                self._routines["refresh", index.to_bytes(2, "big")] = queries.FindNode(node)
 
     def _run_routines(self, now: Millis, actions: list[Action]) -> None:
         """Start the next maintenance task unless one is running. A task may finish immediately, hence the loop."""

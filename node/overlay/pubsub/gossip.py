@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
+from node.overlay import wire
 from node.overlay.machine import Action, Channel, Finished, Noted, Rejected, Send, SetTimer, TimerKey, Verify
 from node.overlay.pubsub.large_messages import StaggeredSender, Turn
 from node.overlay.pubsub.lazy_push import LazyPush, batches
@@ -51,17 +52,6 @@ from node.overlay.pubsub.topics import (
     Throttled,
     Unsubscribe,
     Validate,
-)
-from node.overlay.wire import (
-    SEQNO_BYTES,
-    Message,
-    Rpc,
-    Subscription,
-    compact,
-    decode_rpc,
-    encode_rpc,
-    sign_message,
-    signed_bytes,
 )
 
 if TYPE_CHECKING:
@@ -187,7 +177,7 @@ class Gossip:
         if exchange:
             return self._reject(now, peer, "a gossip frame in an exchange")
         try:
-            subscriptions, publish, ihave, iwant, graft, prune, idontwant = decode_rpc(frame)
+            subscriptions, publish, ihave, iwant, graft, prune, idontwant = wire.decode_rpc(frame)
         except MalformedError as error:
             return self._reject(now, peer, str(error))
         meshes = self._meshes
@@ -246,7 +236,7 @@ class Gossip:
             return [Finished(call, GossipRefused(refusal))]
         seqno = max(self._seqno + 1, now * 1_000_000)
         try:
-            message = sign_message(self._me, seqno, topic, data, self._sign)
+            message = wire.sign_message(self._me, seqno, topic, data, self._sign)
         except MalformedError as error:
             return [Finished(call, GossipRefused(str(error)))]
         self._seqno = seqno
@@ -265,7 +255,7 @@ class Gossip:
             return [Finished(call, None)]
         if len(topics) >= self._limits.topics_max:
             return [Finished(call, GossipRefused(f"already subscribed to {len(topics)} topics"))]
-        out = self._announce(Subscription(subscribe=True, topic=topic))
+        out = self._announce(wire.Subscription(subscribe=True, topic=topic))
         fanout = self._fanout.pop(topic, None)
         out.extend(self._meshes.join(now, topic, () if fanout is None else fanout.peers))
         self._greet()
@@ -275,24 +265,26 @@ class Gossip:
     def _unsubscribe(self, now: Millis, call: int, topic: str) -> list[Action]:
         if topic not in self._meshes.of:
             return [Finished(call, None)]
-        out = self._announce(Subscription(subscribe=False, topic=topic))
+        out = self._announce(wire.Subscription(subscribe=False, topic=topic))
         out.extend(self._meshes.leave(now, topic))
         self._greet()
         out.append(Finished(call, None))
         return out
 
-    def _announce(self, subscription: Subscription) -> list[Action]:
-        frame = encode_rpc(Rpc((subscription,)))
+    def _announce(self, subscription: wire.Subscription) -> list[Action]:
+        frame = wire.encode_rpc(wire.Rpc((subscription,)))
         return [Send(peer, Channel.GOSSIP, frame) for peer in self._meshes.peers]
 
     def _greet(self) -> None:
-        self._hello = encode_rpc(Rpc(tuple([Subscription(subscribe=True, topic=topic) for topic in self._meshes.of])))
+        self._hello = wire.encode_rpc(
+            wire.Rpc(tuple([wire.Subscription(subscribe=True, topic=topic) for topic in self._meshes.of]))
+        )
 
     def _reject(self, now: Millis, peer: NodeId, reason: str) -> list[Action]:
         self._scores.on_invalid(now, peer)
         return [Noted(Rejected(peer, reason))]
 
-    def _messages(self, now: Millis, peer: NodeId, messages: Sequence[Message], out: list[Action]) -> str:
+    def _messages(self, now: Millis, peer: NodeId, messages: Sequence[wire.Message], out: list[Action]) -> str:
         """Process a frame's messages. Stop at the first invalid one and return the reason, or "" if all are valid."""
         seen = self._seen.ids
         topics = self._meshes.of
@@ -305,15 +297,15 @@ class Gossip:
                 out.extend(self._has(now, peer, message_id))
             if message_id in seen or author == self._me or topic not in topics:
                 continue
-            if not self._authors.admits(now, author, message_id[-SEQNO_BYTES:], len(raw)):
+            if not self._authors.admits(now, author, message_id[-wire.SEQNO_BYTES :], len(raw)):
                 self._lazy.on_message(now, message_id)
                 continue
-            signed = signed_bytes(message)
+            signed = wire.signed_bytes(message)
             if not self._verify(author, signature, signed):
                 reason = "a message with an invalid signature"
                 break
             if is_long:
-                refusal = encode_rpc(Rpc(idontwant=(message_id,)))
+                refusal = wire.encode_rpc(wire.Rpc(idontwant=(message_id,)))
                 out.extend([Send(each, Channel.GOSSIP, refusal) for each in self._meshes.of[topic]])
             acceptance = self._validators[topic](topic, author, data)
             if acceptance is Acceptance.REJECT:
@@ -324,7 +316,7 @@ class Gossip:
             self._authors.charge(now, author, len(raw), known=accepted)
             self._seen.add(now, message_id)
             if accepted:
-                kept = compact(message, signed)
+                kept = wire.compact(message, signed)
                 self._scores.on_first_delivery(now, peer)
                 self._taken += 1
                 out.append(Noted(Delivered(topic, author, message_id, peer, data)))
@@ -342,7 +334,7 @@ class Gossip:
         self._lazy.has(now, peer, message_id)
         return self._pass_on(self._turns.has(now, peer, message_id))
 
-    def _take_turns(self, now: Millis, message: Message, peers: Iterable[NodeId]) -> list[Action]:
+    def _take_turns(self, now: Millis, message: wire.Message, peers: Iterable[NodeId]) -> list[Action]:
         """Start sending a very long message to its first few recipients."""
         others = [peer for peer in peers if peer != message.author]
         wanting = [peer for peer in others if self._lazy.wants(peer, message.id)]
@@ -355,7 +347,7 @@ class Gossip:
 
     def _send(self, now: Millis, items: Sequence[Outgoing], out: list[Action]) -> None:
         """Send messages, with one frame per set of recipients, and schedule a flush for those still queued."""
-        groups: dict[tuple[NodeId, ...], list[Message]] = {}
+        groups: dict[tuple[NodeId, ...], list[wire.Message]] = {}
         for message, source in items:
             if source == self._me:
                 targets = self._audience(now, message)
@@ -379,7 +371,7 @@ class Gossip:
             self._next_flush = due
             out.append(SetTimer(FLUSH, due))
 
-    def _audience(self, now: Millis, message: Message) -> tuple[NodeId, ...]:
+    def _audience(self, now: Millis, message: wire.Message) -> tuple[NodeId, ...]:
         """Return the recipients of our own message: all subscribers, or only the mesh or fanout if it is long."""
         topic = message.topic
         meshes = self._meshes

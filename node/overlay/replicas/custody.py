@@ -8,12 +8,7 @@ from typing import Final, NamedTuple, Protocol
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
-from consensus.replicas.deposits import (
-    Deposit,
-    Receipt,
-    read_deposit,
-    read_receipt,
-)
+from consensus.replicas import deposits
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Persist
@@ -35,7 +30,7 @@ class Signs(Protocol):
         """Sign a message in the domain `name`."""
 
 
-def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
+def _name(receipt: deposits.Receipt, signed: SignedReceipt) -> Digest:
     """Return `receipt_id(receipt)` without re-encoding the receipt, which would double the cost of loading a chunk."""
     return digest("receipt", receipt.network, signed.packed)
 
@@ -58,7 +53,7 @@ class HolderState:
         "watched",
     )
 
-    def __init__(self, receipt: Receipt, signed: SignedReceipt, now: Millis, *, live: bool) -> None:
+    def __init__(self, receipt: deposits.Receipt, signed: SignedReceipt, now: Millis, *, live: bool) -> None:
         self.j = receipt.j
         self.renew(receipt, signed)
         self.live = live
@@ -82,7 +77,7 @@ class HolderState:
         """Restore the times of a run of missed challenges from before a restart."""
         self.passed, self.silent, self.misses = min(passed, self.watched), min(silent, self.watched), 1
 
-    def renew(self, receipt: Receipt, signed: SignedReceipt) -> None:
+    def renew(self, receipt: deposits.Receipt, signed: SignedReceipt) -> None:
         """Set the receipt that the node signed for its replica."""
         self.name = _name(receipt, signed)
         self.since = receipt.since
@@ -115,7 +110,7 @@ class Custody:
         "watched_since",
     )
 
-    def __init__(self, deposit: Deposit, packed: bytes, signature: bytes, *, owned: bool) -> None:
+    def __init__(self, deposit: deposits.Deposit, packed: bytes, signature: bytes, *, owned: bool) -> None:
         self.deposit = deposit
         self.packed = packed
         self.signature = signature
@@ -159,13 +154,13 @@ class Custody:
         same = (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
         return self.owned and not self.ring and same and (is_postdated or order.opened > deposit.opened)
 
-    def commit(self, deposit: Deposit, packed: bytes, signature: bytes) -> None:
+    def commit(self, deposit: deposits.Deposit, packed: bytes, signature: bytes) -> None:
         """Replace a signed storage request (deposit) that no node accepted with a later one for the same replicas."""
         self.deposit = deposit
         self.packed = packed
         self.signature = signature
 
-    def take_receipt(self, receipt: Receipt, signed: SignedReceipt) -> None:
+    def take_receipt(self, receipt: deposits.Receipt, signed: SignedReceipt) -> None:
         """Set the receipt that this node signed for its own replica of the chunk."""
         self.before = self.name or _name(receipt, signed)
         self.mine, self.name, self.signed = receipt.j, _name(receipt, signed), signed
@@ -211,12 +206,12 @@ class Custody:
 class CustodyRow(NamedTuple):
     """A node's stored record of one chunk, decoded."""
 
-    deposit: Deposit
+    deposit: deposits.Deposit
     packed: bytes
     signature: bytes
     owned: bool
-    own: tuple[Receipt, SignedReceipt] | None
-    holders: tuple[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None], ...]
+    own: tuple[deposits.Receipt, SignedReceipt] | None
+    holders: tuple[tuple[deposits.Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None], ...]
     """For each holder: its receipt, whether it is live, and if it is failing, its last pass and first miss."""
     copying: tuple[tuple[int, NodeId], ...]
 
@@ -244,19 +239,19 @@ def read_row(data: bytes, network: Network) -> CustodyRow:
     mine = None
     match own:
         case [bytes(receipt), bytes(signed)]:
-            mine = (read_receipt(receipt, network), SignedReceipt(receipt, signed))
+            mine = (deposits.read_receipt(receipt, network), SignedReceipt(receipt, signed))
         case None:
             pass
         case _:
             raise MalformedError("this node's receipt in a chunk's stored replication record is invalid")
-    others: list[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
+    others: list[tuple[deposits.Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
     for item in holders:
         match item:
             case [bytes(receipt), bytes(signed), bool(live)]:
-                others.append((read_receipt(receipt, network), SignedReceipt(receipt, signed), live, None))
+                others.append((deposits.read_receipt(receipt, network), SignedReceipt(receipt, signed), live, None))
             case [bytes(receipt), bytes(signed), bool(live), int(passed), int(silent)]:
                 silence = Millis(passed), Millis(silent)
-                others.append((read_receipt(receipt, network), SignedReceipt(receipt, signed), live, silence))
+                others.append((deposits.read_receipt(receipt, network), SignedReceipt(receipt, signed), live, silence))
             case _:
                 raise MalformedError("a storage node's entry in a chunk's stored replication record is invalid")
     fetching = []
@@ -266,7 +261,7 @@ def read_row(data: bytes, network: Network) -> CustodyRow:
                 fetching.append((j, NodeId(node)))
             case _:
                 raise MalformedError("an outgoing transfer in a chunk's stored replication record is invalid")
-    deposit = read_deposit(packed, network)
+    deposit = deposits.read_deposit(packed, network)
     return CustodyRow(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
 
 
@@ -285,10 +280,10 @@ def incoming_row(packed: bytes, signature: bytes, j: int, leader: NodeId) -> byt
     return encode([1, packed, signature, j, leader])
 
 
-def read_incoming(data: bytes, network: Network) -> tuple[Deposit, bytes, bytes, int, NodeId]:
+def read_incoming(data: bytes, network: Network) -> tuple[deposits.Deposit, bytes, bytes, int, NodeId]:
     """Decode a transfer row: deposit, its encoding, signature, replica index and sender. Raises MalformedError."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), int(j), bytes(leader)]:
-            return read_deposit(packed, network), packed, signature, j, NodeId(leader)
+            return deposits.read_deposit(packed, network), packed, signature, j, NodeId(leader)
         case _:
             raise MalformedError("the stored record of an incoming replica transfer is invalid")

@@ -15,15 +15,8 @@ from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
+from node.payouts.address_requests import request_calls
 from node.payouts.address_requests import request_calls as calls
-from node.payouts.address_requests.request_calls import (
-    OwnRequests,
-    PeriodRequests,
-    PeriodRequestsArguments,
-    SetFeeShareArguments,
-    SetPayoutAddressArguments,
-    SetPayoutAddressResult,
-)
 from node.payouts.address_requests.request_files import next_date
 from node.payouts.address_requests.request_slots import address_orders, fee_share_spender, sign_address
 from node.payouts.address_requests.requests import RequestBook
@@ -92,10 +85,10 @@ class RequestApi:
 
     # ------------------------------------------------------------------ handlers
 
-    async def _show(self, _request: Request[NoFields]) -> OwnRequests:
+    async def _show(self, _request: Request[NoFields]) -> request_calls.OwnRequests:
         return await self._describe()
 
-    async def _list(self, request: Request[PeriodRequestsArguments]) -> PeriodRequests:
+    async def _list(self, request: Request[request_calls.PeriodRequestsArguments]) -> request_calls.PeriodRequests:
         period = request.args["month"]
         accounts = [entitlement.account for entitlement in (await self._payrolls.known(period)).entitlements()]
         addresses = {
@@ -114,7 +107,9 @@ class RequestApi:
             ],
         }
 
-    async def _set_address(self, request: Request[SetPayoutAddressArguments]) -> SetPayoutAddressResult:
+    async def _set_address(
+        self, request: Request[request_calls.SetPayoutAddressArguments]
+    ) -> request_calls.SetPayoutAddressResult:
         book = self._book
         account = self._account
         text = request.args["to"]
@@ -129,7 +124,7 @@ class RequestApi:
             await self._publish_address()
         return {**await self._outcome(request), "request": pack(signed).hex()}
 
-    async def _set_fee_share(self, request: Request[SetFeeShareArguments]) -> OwnRequests:
+    async def _set_fee_share(self, request: Request[request_calls.SetFeeShareArguments]) -> request_calls.OwnRequests:
         percent = request.args["percent"]
         if percent is not None and not 1 <= percent <= 100:
             raise UsageError(f"{percent} is not a fee share: give a whole percentage from 1 to 100")
@@ -139,7 +134,7 @@ class RequestApi:
                 await self._send_fee_share(account, percent or 0, KEY)
         return await self._outcome(request)
 
-    async def _outcome(self, request: Request[Any]) -> OwnRequests:
+    async def _outcome(self, request: Request[Any]) -> request_calls.OwnRequests:
         """Wait for the queued changes to be in a block, unless that cannot be expected soon."""
         if request.args.get("wait") is not False:
             await request.progress({"doing": "waiting for a block"})
@@ -150,7 +145,7 @@ class RequestApi:
                     await self._outboxes[self._account].settle()
         return await self._describe()
 
-    async def _describe(self) -> OwnRequests:
+    async def _describe(self) -> request_calls.OwnRequests:
         account = self._account
         stored, recorded = await self._own_addresses()
         is_unpublished = _is_newer(stored, recorded)

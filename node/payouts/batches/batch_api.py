@@ -22,18 +22,6 @@ from node.payouts.batches.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress
 from node.payouts.batches.disburse import PayoutSender
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.income import ignore_progress
-from node.payouts.calls import (
-    FoundPayoutsArguments,
-    FoundPayoutsResult,
-    PausePayoutsArguments,
-    PausePayoutsResult,
-    PrepareBatchArguments,
-    PrepareBatchResult,
-    ReviewBatchResult,
-    SendBatchArguments,
-    SendBatchResult,
-    SetupReview,
-)
 from node.payouts.multisig.setup import PayoutSetup
 from node.payouts.multisig.setup_review import check_wanted, read_wanted
 from node.payouts.payrolls.payroll_api import progress_reporter
@@ -64,7 +52,7 @@ class PayoutSetupApi:
         control.register(calls.REVIEW_SETUP, self._review)
         control.register(calls.FOUND_PAYOUTS, self._set_up)
 
-    async def _review(self, request: Request[FoundPayoutsArguments]) -> SetupReview:
+    async def _review(self, request: Request[calls.FoundPayoutsArguments]) -> calls.SetupReview:
         """Check a set-up without sending anything, and return how it is understood and what it costs."""
         wanted = read_wanted(request.args)
         founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, ignore_progress)
@@ -80,7 +68,7 @@ class PayoutSetupApi:
             "most": await founding.costs(),
         }
 
-    async def _set_up(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
+    async def _set_up(self, request: Request[calls.FoundPayoutsArguments]) -> calls.FoundPayoutsResult:
         """Perform the remaining set-up steps, and return the payout record for the network file."""
         wanted = read_wanted(request.args)
         founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress_reporter(request))
@@ -101,7 +89,7 @@ class PayoutPauseApi:
         """Register the handler."""
         control.register(calls.PAUSE_PAYOUTS, self._pause)
 
-    async def _pause(self, request: Request[PausePayoutsArguments]) -> PausePayoutsResult:
+    async def _pause(self, request: Request[calls.PausePayoutsArguments]) -> calls.PausePayoutsResult:
         """Pause or resume both routers, and return those whose state changed."""
         pause = request.args.get("pause") is not False
         changed = []
@@ -153,7 +141,7 @@ class BatchApi:
         control.register(calls.REVIEW_BATCH, self._review)
         control.register(calls.SEND_BATCH, self._send)
 
-    async def _prepare(self, request: Request[PrepareBatchArguments]) -> PrepareBatchResult:
+    async def _prepare(self, request: Request[calls.PrepareBatchArguments]) -> calls.PrepareBatchResult:
         """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
         period = request.args["month"]
         price = request.args["trx_price"]
@@ -189,7 +177,7 @@ class BatchApi:
             ) from error
         return addresses
 
-    async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
+    async def _review(self, request: Request[NoFields]) -> calls.ReviewBatchResult:
         """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         review = await self._preparing.review(file)
@@ -202,7 +190,7 @@ class BatchApi:
             "sent": dict(sent),
         }
 
-    async def _send(self, request: Request[SendBatchArguments]) -> SendBatchResult:
+    async def _send(self, request: Request[calls.SendBatchArguments]) -> calls.SendBatchResult:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         await self._preparing.review(file, is_approved=True)  # the sender verifies the signatures

@@ -15,15 +15,8 @@ from consensus.records import pack, unpack
 from node.amounts import format_amount
 from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
+from node.payouts.books import income
 from node.payouts.books.cashbook_page import CashbookPage
-from node.payouts.books.income import (
-    NEVER,
-    CloseProgress,
-    FinishedScans,
-    TransferReader,
-    TronBalances,
-    UnreconciledError,
-)
 from node.payouts.payrolls.payroll import PeriodSpan
 from pipeline import durable
 
@@ -34,11 +27,11 @@ class Cashbook:
     def __init__(
         self,
         folder: Path,
-        tron: TronBalances,
+        tron: income.TronBalances,
         payouts: Payouts,
         span_of: Callable[[int], PeriodSpan],
-        progress: CloseProgress,
-        scans: FinishedScans,
+        progress: income.CloseProgress,
+        scans: income.FinishedScans,
         horizon: int = 1 << 32,
     ) -> None:
         """All periods after `horizon` share one page, which is not stored.
@@ -50,11 +43,11 @@ class Cashbook:
         self._first = payouts.first_month
         self._calendar = span_of
         self._horizon = horizon
-        self._reader = TransferReader(tron, payouts, self._span_of, progress, scans)
+        self._reader = income.TransferReader(tron, payouts, self._span_of, progress, scans)
 
     def _span_of(self, period: int) -> PeriodSpan:
         span = self._calendar(period)
-        return span if period <= self._horizon else span._replace(ends=NEVER)
+        return span if period <= self._horizon else span._replace(ends=income.NEVER)
 
     async def complete(self, period: int) -> CashbookPage:
         """Return the page of a period that has ended."""
@@ -89,7 +82,7 @@ class Cashbook:
         while anchor is not None:
             try:
                 return await self._store(await self._reader.continued(anchor, until))
-            except UnreconciledError as error:
+            except income.UnreconciledError as error:
                 if error.account in anchor.closing():
                     raise
                 # A new router was used before this node adopted it, so it was not empty at the anchor.

@@ -18,17 +18,6 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING
 from node.payouts.batches.prepare import LASTS_MS
 from node.payouts.multisig import order_calls
-from node.payouts.multisig.order_calls import (
-    OrderReview,
-    OrderTransaction,
-    PendingRouterChange,
-    RouterKeysAndCaps,
-    RouterSummary,
-    SentTreasuryOrder,
-    TreasuryOrder,
-    TreasuryRequest,
-    TreasuryRouters,
-)
 from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner
 from node.payouts.multisig.treasury import missing_signers
 from node.payouts.multisig.treasury_api import SIGNED, wait_final
@@ -60,7 +49,7 @@ class _OrderCosts(NamedTuple):
         return max(self.energies) * self.price
 
 
-def read_transactions(order: TreasuryOrder) -> list[SignedTransaction]:
+def read_transactions(order: order_calls.TreasuryOrder) -> list[SignedTransaction]:
     """Decode an order's transactions and check the form of their signatures. Raises UsageError."""
     try:
         return _decode(order["transactions"])
@@ -68,7 +57,7 @@ def read_transactions(order: TreasuryOrder) -> list[SignedTransaction]:
         raise UsageError(f"this is not a valid treasury order ({error}): do not sign it") from error
 
 
-def _decode(transactions: Sequence[OrderTransaction]) -> list[SignedTransaction]:
+def _decode(transactions: Sequence[order_calls.OrderTransaction]) -> list[SignedTransaction]:
     if not 0 < len(transactions) <= PARTS_MAX + 1:
         raise MalformedError(f"it must have 1 to {PARTS_MAX + 1} transactions")
     decoded = [
@@ -83,7 +72,7 @@ def _decode(transactions: Sequence[OrderTransaction]) -> list[SignedTransaction]
     return decoded
 
 
-def write_transactions(transactions: Sequence[SignedTransaction]) -> list[OrderTransaction]:
+def write_transactions(transactions: Sequence[SignedTransaction]) -> list[order_calls.OrderTransaction]:
     """Encode an order's transactions."""
     return [{"raw_data_hex": raw.hex(), "signature": [one.hex() for one in signed]} for raw, signed in transactions]
 
@@ -113,7 +102,7 @@ class TreasuryOrderApi:
         control.register(order_calls.SEND_TREASURY_ORDER, self._send)
         control.register(order_calls.TREASURY_ROUTERS, self._routers)
 
-    async def _prepare(self, request: Request[TreasuryRequest]) -> OrderReview:
+    async def _prepare(self, request: Request[order_calls.TreasuryRequest]) -> order_calls.OrderReview:
         """Build the unsigned transactions of a request."""
         plan = await self._planner.plan(request.args)
         costs = await self._estimate(plan)
@@ -121,11 +110,13 @@ class TreasuryOrderApi:
         terms = newest.ref, newest.time, newest.time + LASTS_MS, LIMIT_FACTOR * costs.limit, SIGNING
         return await self._report(plan, costs, [SignedTransaction(draft(call, *terms), ()) for call in plan.calls])
 
-    async def _review(self, request: Request[TreasuryOrder]) -> OrderReview:
+    async def _review(self, request: Request[order_calls.TreasuryOrder]) -> order_calls.OrderReview:
         """Check that an order's transactions do what its request says, and that the books allow it."""
         return await self._check(request.args["request"], read_transactions(request.args))
 
-    async def _check(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction]) -> OrderReview:
+    async def _check(
+        self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction]
+    ) -> order_calls.OrderReview:
         drafts = [read(signed.raw) for signed in transactions]
         now = (await self._tron.newest()).time
         if min(one.expires_ms for one in drafts) <= now:
@@ -163,7 +154,7 @@ class TreasuryOrderApi:
 
     async def _report(
         self, plan: OrderPlan, costs: _OrderCosts, transactions: Sequence[SignedTransaction]
-    ) -> OrderReview:
+    ) -> order_calls.OrderReview:
         """Describe an order. Raises UnavailableError if the treasury cannot pay its fees."""
         treasury, prices = await self._tron.account(self._payouts.treasury), await self._tron.prices()
         fees = [
@@ -185,7 +176,7 @@ class TreasuryOrderApi:
             "signers": [signer.hex() for signer in await self._signers()],
         }
 
-    async def _send(self, request: Request[TreasuryOrder]) -> SentTreasuryOrder:
+    async def _send(self, request: Request[order_calls.TreasuryOrder]) -> order_calls.SentTreasuryOrder:
         """Send an order's transactions one after the other, and stop at the first that fails."""
         signers = await self._signers()
         transactions = [_with_needed_signatures(signed, signers) for signed in read_transactions(request.args)]
@@ -207,7 +198,9 @@ class TreasuryOrderApi:
                 sent += 1
         return {"txids": [txid(signed.raw).hex() for signed in transactions], "sent": sent}
 
-    async def _send_one(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction], at: int) -> None:
+    async def _send_one(
+        self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction], at: int
+    ) -> None:
         """Send one transaction of an order. After the first, the books have moved on and the IDs protect the rest."""
         signed = transactions[at]
         key = (SIGNED, txid(signed.raw))
@@ -233,10 +226,10 @@ class TreasuryOrderApi:
         outcome = self._outbox.status((SIGNED, name)) or await self._tron.outcome(name, read(signed.raw).expires_ms)
         return outcome.state is OutcomeState.SOLID
 
-    async def _routers(self, _request: Request[NoFields]) -> TreasuryRouters:
+    async def _routers(self, _request: Request[NoFields]) -> order_calls.TreasuryRouters:
         """Return the state of all routers that the treasury has had."""
         tron, payouts = self._tron, self._payouts
-        summaries: list[RouterSummary] = [
+        summaries: list[order_calls.RouterSummary] = [
             {
                 "address": format_address(router),
                 "version": await version_of(tron, router),
@@ -247,7 +240,7 @@ class TreasuryOrderApi:
             }
             for at, router in enumerate(payouts.all_routers)
         ]
-        pending: PendingRouterChange | None = None
+        pending: order_calls.PendingRouterChange | None = None
         if summaries[-1]["version"] > 1 and (change := await pending_change(tron, payouts.router)) is not None:
             due = change.due_s * 1000
             pending = {**_keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
@@ -266,7 +259,7 @@ def _with_needed_signatures(signed: SignedTransaction, signers: Collection[Addre
     return SignedTransaction(signed.raw, tuple(valid[:NEEDED]))
 
 
-def _keys_and_caps(settings: routers.RouterSettings) -> RouterKeysAndCaps:
+def _keys_and_caps(settings: routers.RouterSettings) -> order_calls.RouterKeysAndCaps:
     return {
         "compliance": format_address(settings.compliance),
         "pauser": format_address(settings.pauser),

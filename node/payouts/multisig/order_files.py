@@ -15,14 +15,8 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.payouts.batches.kyc import kyc_hash
+from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import read_transactions, write_transactions
-from node.payouts.multisig.order_calls import (
-    PREPARE_TREASURY_ORDER,
-    REVIEW_TREASURY_ORDER,
-    OrderReview,
-    TreasuryOrder,
-    TreasuryRequest,
-)
 from node.payouts.multisig.treasury import check_is_signer
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import SignedTransaction, signer_of
@@ -39,7 +33,7 @@ class ReviewedOrder:
 
     name: str
     transactions: Sequence[SignedTransaction]
-    review: OrderReview
+    review: order_calls.OrderReview
 
 
 def check_treasury(home: Home) -> None:
@@ -49,9 +43,9 @@ def check_treasury(home: Home) -> None:
         raise UsageError(f"the network of {home.path} has no treasury: see `lucid-node payout setup --help`")
 
 
-def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> TreasuryRequest:
+def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> order_calls.TreasuryRequest:
     """Return the request to pay one holder. `kyc` is the reference for a node operator's identity documents."""
-    request = TreasuryRequest(action="pay", month=period, account=account)
+    request = order_calls.TreasuryRequest(action="pay", month=period, account=account)
     if kyc is not None:
         check_treasury(home)
         if not kyc.strip():
@@ -60,10 +54,10 @@ def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> Tr
     return request
 
 
-def create_order(home: Home, request: TreasuryRequest, out: str) -> OrderReview:
+def create_order(home: Home, request: order_calls.TreasuryRequest, out: str) -> order_calls.OrderReview:
     """Have the daemon build an order, and write it to a new file."""
     check_treasury(home)
-    review = ask(home.path, PREPARE_TREASURY_ORDER, request)
+    review = ask(home.path, order_calls.PREPARE_TREASURY_ORDER, request)
     with output(out) as file:
         file.write(_encode(review["order"]))
     return review
@@ -73,7 +67,7 @@ def review_order(home: Home, name: str) -> ReviewedOrder:
     """Have the daemon check an order's file. Raises CommandError if it must not be signed."""
     check_treasury(home)
     order = _read_order(name)
-    return ReviewedOrder(name, read_transactions(order), ask(home.path, REVIEW_TREASURY_ORDER, order))
+    return ReviewedOrder(name, read_transactions(order), ask(home.path, order_calls.REVIEW_TREASURY_ORDER, order))
 
 
 def sign_order(
@@ -94,7 +88,7 @@ def sign_order(
     whole = _merge([order.transactions, added])
     with suppress(CommandError):  # another signer may have signed the same file in the meantime
         whole = _merge([whole, read_transactions(_read_order(order.name))])
-    signed = TreasuryOrder(request=order.review["order"]["request"], transactions=write_transactions(whole))
+    signed = order_calls.TreasuryOrder(request=order.review["order"]["request"], transactions=write_transactions(whole))
     try:
         durable.replace(Path(order.name), _encode(signed))
     except OSError as error:
@@ -102,26 +96,26 @@ def sign_order(
     return account, len(_signers(whole) & set(allowed))
 
 
-def join_orders(home: Home, names: Sequence[str]) -> TreasuryOrder:
+def join_orders(home: Home, names: Sequence[str]) -> order_calls.TreasuryOrder:
     """Read copies of one order, and merge their signatures. Raises UsageError."""
     check_treasury(home)
     copies = [_read_order(name) for name in names]
     whole = _merge([read_transactions(copy) for copy in copies])
-    return TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
+    return order_calls.TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
 
 
-def _read_order(name: str) -> TreasuryOrder:
+def _read_order(name: str) -> order_calls.TreasuryOrder:
     """Read an order's file. The daemon checks the fields of its request."""
     data = read_input(name, ORDER_BYTES_MAX, "treasury order")
     with suppress(ValueError, KeyError, TypeError, RecursionError):
         document = json.loads(decode_text(data))
-        order = TreasuryOrder(request=document["request"], transactions=document["transactions"])
+        order = order_calls.TreasuryOrder(request=document["request"], transactions=document["transactions"])
         if isinstance(document["request"], dict):
             return order
     raise UsageError(f"{name} is not a treasury order: `lucid-node treasury --help` lists the commands that write one")
 
 
-def _encode(order: TreasuryOrder) -> bytes:
+def _encode(order: order_calls.TreasuryOrder) -> bytes:
     return json.dumps(order, indent=1).encode() + b"\n"
 
 

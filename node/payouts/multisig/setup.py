@@ -19,22 +19,12 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.multisig.treasury import multisig_permissions
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
-from node.tron import routers
+from node.tron import routers, transactions
 from node.tron.addresses import format_address
 from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.outbox import OPEN, TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.router_state import direct_predecessors
-from node.tron.transactions import (
-    Deploy,
-    Operation,
-    SignedTransaction,
-    TrxTransfer,
-    deployed_at,
-    draft,
-    read,
-    txid,
-)
 from node.tron.worker_client import Tron
 from pipeline.sealing.seal import expand, extract
 
@@ -95,7 +85,7 @@ class PayoutSetup:
         if self._outbox.status((FOUNDING, "treasury")) is None:
             await self._check_balance("setting up payouts", await self.costs())
         await self._progress("activating the treasury")
-        given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
+        given = transactions.TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
         await self._send_once("treasury", given, self._secret)
         router, kyc_router = await self._first_routers(wanted)
         await self._progress("handing the treasury to the signers")
@@ -155,20 +145,24 @@ class PayoutSetup:
 
     async def _deploy(self, name: str, code: bytes, attempt: Key = ()) -> Address:
         await self._progress(f"creating the {name.replace('_', ' ')}")
-        raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST, attempt)
-        return deployed_at(raw, self.author)
+        raw = await self._send_once(
+            name, transactions.Deploy(self.author, code, name), self._secret, DEPLOY_MOST, attempt
+        )
+        return transactions.deployed_at(raw, self.author)
 
     async def _send_once(
-        self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0, attempt: Key = ()
+        self, name: str, operation: transactions.Operation, secret: bytes, fee_limit: int = 0, attempt: Key = ()
     ) -> bytes:
         """Send a transaction exactly once, even across crashes, and return its raw data."""
         key = (FOUNDING, name, *attempt)
         row = self._outbox.status(key)
         if row is None or row.state not in OPEN:
             newest = await self._tron.newest()
-            raw = draft(operation, newest.ref, newest.time, newest.time + LASTS_MS, fee_limit)
-            await self._outbox.put({key: SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
-        elif read(row.raw).operation != operation:
+            raw = transactions.draft(operation, newest.ref, newest.time, newest.time + LASTS_MS, fee_limit)
+            await self._outbox.put(
+                {key: transactions.SignedTransaction(raw, (sign_digest(secret, transactions.txid(raw)),))}
+            )
+        elif transactions.read(row.raw).operation != operation:
             raise UsageError(
                 f"an unfinished set-up used different values for the step “{name}”: "
                 "repeat the command with the same options"

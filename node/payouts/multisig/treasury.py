@@ -11,21 +11,11 @@ from consensus.ids import Address
 from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError
 from node.payouts.batches.batch import NEEDED
+from node.tron import transactions
 from node.tron.addresses import format_address
-from node.tron.transactions import (
-    EXPIRES_MS_MAX,
-    ContractCall,
-    SignedTransaction,
-    TronPermission,
-    UpdatePermissions,
-    draft,
-    operations_of,
-    read,
-    signer_of,
-)
 from node.tron.worker_client import Tron
 
-_TIME_LEFT_MS: Final = EXPIRES_MS_MAX - 3_600_000
+_TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - 3_600_000
 """The time for two signers to sign: an hour less than TRON's maximum, to allow for clock skew."""
 _BYTES_SUN: Final = 1_000_000
 """The maximum bandwidth cost of the permission update."""
@@ -40,11 +30,11 @@ class TreasuryChange(NamedTuple):
     """The transaction that two current signers must sign; None if no change is needed."""
 
 
-def multisig_permissions(treasury: Address, signers: Collection[Address]) -> UpdatePermissions:
+def multisig_permissions(treasury: Address, signers: Collection[Address]) -> transactions.UpdatePermissions:
     """Return the treasury's permissions: any two signers can pay, and any two can change the signers."""
     keys = tuple((signer, 1) for signer in signers)
-    paying = TronPermission("payouts", NEEDED, keys, operations_of(ContractCall))
-    return UpdatePermissions(treasury, TronPermission("owner", NEEDED, keys), (paying,))
+    paying = transactions.TronPermission("payouts", NEEDED, keys, transactions.operations_of(transactions.ContractCall))
+    return transactions.UpdatePermissions(treasury, transactions.TronPermission("owner", NEEDED, keys), (paying,))
 
 
 async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
@@ -69,31 +59,33 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
             f"but the treasury has {format_amount(account.sun)}: send the rest to {format_address(treasury)}"
         )
     newest = await tron.newest()
-    return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))
+    return TreasuryChange(
+        present, signers, transactions.draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
+    )
 
 
-async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
+async def missing_signers(tron: Tron, signed: transactions.SignedTransaction) -> tuple[Address, ...]:
     """Return the addresses that have not signed a multisig transaction yet; empty if it has enough signatures.
 
     Raises MalformedError or UnavailableError.
     """
-    transaction = read(signed.raw)
+    transaction = transactions.read(signed.raw)
     owner = transaction.operation.owner
     account = await tron.account(owner)
-    rules = [account.owner_permission or TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
+    rules = [account.owner_permission or transactions.TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
     rule = rules[transaction.permission] if transaction.permission < len(rules) else None
     if rule is None:
         raise MalformedError(
             f"the account {format_address(owner)} has no permission {transaction.permission}, "
             "the set of keys that the transaction names for signing"
         )
-    signers = {signer_of(signed.raw, signature) for signature in signed.signatures}
+    signers = {transactions.signer_of(signed.raw, signature) for signature in signed.signatures}
     if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
         return ()
     return tuple(key for key, _ in rule.keys if key not in signers)
 
 
-def _plain(permission: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
+def _plain(permission: transactions.TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
     """Return a permission in a form that ignores its name and the order of its keys."""
     return permission.threshold, frozenset(permission.keys), permission.operations
 

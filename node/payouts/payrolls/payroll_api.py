@@ -16,15 +16,6 @@ from node.payouts import calls
 from node.payouts.books.books_calls import RECOMPUTE_PAYROLL, PayrollDifference, RecomputeArguments, RecomputeResult
 from node.payouts.books.income import CloseProgress
 from node.payouts.books.received import SeenPayment
-from node.payouts.calls import (
-    PayoutDue,
-    PayoutList,
-    PayoutReceipt,
-    PayrollArguments,
-    PayrollCheck,
-    PayrollResult,
-    PayrollTotals,
-)
 from node.payouts.payrolls.payroll import (
     PAYROLL_BYTES_MAX,
     Payroll,
@@ -51,7 +42,7 @@ class PayrollApi:
         control.register(RECOMPUTE_PAYROLL, self._recompute)
         control.register(calls.PAYOUTS, self._payouts)
 
-    async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
+    async def _payroll(self, request: Request[calls.PayrollArguments]) -> calls.PayrollResult:
         """Calculate a period's payroll (default: the last finished one); return its totals and its file's path."""
         period = request.args.get("month")
         last = self._closing.last
@@ -63,7 +54,7 @@ class PayrollApi:
         file, is_proven = self._closing.file_of(period)
         return {**_totals(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
-    async def _check(self, request: Request[NoFields]) -> PayrollCheck:
+    async def _check(self, request: Request[NoFields]) -> calls.PayrollCheck:
         """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
         result = await self._closing.check(listed, progress_reporter(request))
@@ -85,11 +76,11 @@ class PayrollApi:
             "kept": None if kept is None else str(kept),
         }
 
-    async def _payouts(self, request: Request[NoFields]) -> PayoutList:
+    async def _payouts(self, request: Request[NoFields]) -> calls.PayoutList:
         """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
         closing = self._closing
         progress = progress_reporter(request)
-        due = list[PayoutDue]()
+        due = list[calls.PayoutDue]()
         for period in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(period, progress)
             minimum = payroll.fee_rule().minimum
@@ -133,7 +124,7 @@ def _difference(old: Payroll | None, new: Payroll) -> PayrollDifference:
     }
 
 
-def _receipt(due: int, parts: list[SeenPayment]) -> PayoutReceipt:
+def _receipt(due: int, parts: list[SeenPayment]) -> calls.PayoutReceipt:
     """Return the fields that describe a payment. They are None if TRON shows no payment."""
     if not parts:
         return {"paid": None, "fee": None, "txid": None, "time": None}
@@ -161,7 +152,7 @@ def _read(fd: int) -> Payroll:
         raise UsageError(f"the file is not a payroll ({error}): create one with `lucid-node payroll export`") from error
 
 
-def _totals(made: Payroll) -> PayrollTotals:
+def _totals(made: Payroll) -> calls.PayrollTotals:
     """Summarise a payroll without its rows. Amounts are in µUSDT."""
     close = made.close()
     paid = made.entitlements()

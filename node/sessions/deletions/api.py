@@ -9,15 +9,6 @@ from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
-from node.sessions.calls import (
-    DeleteArguments,
-    DeleteResult,
-    DeleteUnknownArguments,
-    DeleteUnknownResult,
-    DeletionPlanArguments,
-    PlannedDeletion,
-    PlannedDeletions,
-)
 from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.library import reclaim
@@ -41,7 +32,7 @@ class DeletionApi:
         control.register(calls.DELETE, self._delete)
         control.register(calls.DELETE_UNKNOWN, self._delete_unknown)
 
-    async def _plan(self, request: Request[DeletionPlanArguments]) -> PlannedDeletions:
+    async def _plan(self, request: Request[calls.DeletionPlanArguments]) -> calls.PlannedDeletions:
         """Return the deletion plan of each given session. Fail at the first session that cannot be deleted."""
         named = request.args["sessions"]
         if not all(is_id_prefix(prefix) for prefix in named):
@@ -51,7 +42,7 @@ class DeletionApi:
         )
         return {"sessions": [_format_plan(await self._deletions.plan(session)) for session in wanted]}
 
-    async def _delete(self, request: Request[DeleteArguments]) -> DeleteResult:
+    async def _delete(self, request: Request[calls.DeleteArguments]) -> calls.DeleteResult:
         """Delete one session, given by its full ID."""
         reason = request.args.get("reason", "")
         if len(reason) > REASON_MAX or not reason.isprintable():
@@ -66,7 +57,7 @@ class DeletionApi:
         self._freed()
         return {"session": session.hex(), "deletion": deletion_to_json(done)}
 
-    async def _delete_unknown(self, request: Request[DeleteUnknownArguments]) -> DeleteUnknownResult:
+    async def _delete_unknown(self, request: Request[calls.DeleteUnknownArguments]) -> calls.DeleteUnknownResult:
         """Delete the sealed files that no record refers to. With `look`, only report them.
 
         `confirmed` is the report that the user agreed to. Nothing is deleted if the files have changed since.
@@ -92,7 +83,7 @@ class DeletionApi:
         return {**summary, "kept": len(orphans) - len(free)}
 
 
-def _format_plan(plan: DeletionPlan) -> PlannedDeletion:
+def _format_plan(plan: DeletionPlan) -> calls.PlannedDeletion:
     return {
         "session": plan.session.hex(),
         "started": plan.started,

@@ -15,21 +15,6 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
-from node.sessions.calls import (
-    AddBookmarkArguments,
-    AnnotationChange,
-    AnnotationList,
-    AnnotationsArguments,
-    BookmarkList,
-    DeviceList,
-    DeviceRow,
-    HoldArguments,
-    ReleaseArguments,
-    RemoveBookmarkArguments,
-    SessionArguments,
-    SessionBookmark,
-    SessionTextArguments,
-)
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.sessions.index.entry_json import entry_json
@@ -59,19 +44,19 @@ class AnnotationApi:
         control.register(calls.REMOVE_BOOKMARK, self._remove_bookmark)
         control.register(calls.DEVICES, self._devices)
 
-    async def _label(self, request: Request[SessionTextArguments]) -> AnnotationChange:
+    async def _label(self, request: Request[calls.SessionTextArguments]) -> calls.AnnotationChange:
         text = request.args["text"]
         return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.label(session, text)
         )
 
-    async def _note(self, request: Request[SessionTextArguments]) -> AnnotationChange:
+    async def _note(self, request: Request[calls.SessionTextArguments]) -> calls.AnnotationChange:
         text = request.args["text"]
         return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.note(session, self._now(), text)
         )
 
-    async def _hold(self, request: Request[HoldArguments]) -> AnnotationChange:
+    async def _hold(self, request: Request[calls.HoldArguments]) -> calls.AnnotationChange:
         reason = request.args.get("reason", "")
 
         def change(session: SessionId, entry: IndexEntry) -> Change:
@@ -80,16 +65,16 @@ class AnnotationApi:
 
         return await self._apply(request.args["session"], change)
 
-    async def _release(self, request: Request[ReleaseArguments]) -> AnnotationChange:
+    async def _release(self, request: Request[calls.ReleaseArguments]) -> calls.AnnotationChange:
         release = HoldRelease(self._now(), request.args.get("actor", ""), request.args.get("reason", ""))
         return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.release(session, release)
         )
 
-    async def _bookmarks(self, request: Request[SessionArguments]) -> BookmarkList:
+    async def _bookmarks(self, request: Request[calls.SessionArguments]) -> calls.BookmarkList:
         return await self._list_bookmarks(request.args["session"])
 
-    async def _add_bookmark(self, request: Request[AddBookmarkArguments]) -> BookmarkList:
+    async def _add_bookmark(self, request: Request[calls.AddBookmarkArguments]) -> calls.BookmarkList:
         args = request.args
 
         def change(session: SessionId, _entry: IndexEntry) -> Change:
@@ -100,7 +85,7 @@ class AnnotationApi:
         await self._apply(args["session"], change)
         return await self._list_bookmarks(args["session"])
 
-    async def _remove_bookmark(self, request: Request[RemoveBookmarkArguments]) -> BookmarkList:
+    async def _remove_bookmark(self, request: Request[calls.RemoveBookmarkArguments]) -> calls.BookmarkList:
         def change(session: SessionId, entry: IndexEntry) -> Change:
             for bookmark in entry.bookmarks:
                 if bookmark.id.hex() == request.args["id"]:
@@ -110,16 +95,18 @@ class AnnotationApi:
         await self._apply(request.args["session"], change)
         return await self._list_bookmarks(request.args["session"])
 
-    async def _list_bookmarks(self, prefix: str) -> BookmarkList:
+    async def _list_bookmarks(self, prefix: str) -> calls.BookmarkList:
         session = await self._find_session(prefix)
         entry = await self._annotations.entry(session) or IndexEntry(session)
         rows = [
-            SessionBookmark(id=mark.id.hex(), position=mark.position, text=mark.text, author=mark.author, at=mark.at)
+            calls.SessionBookmark(
+                id=mark.id.hex(), position=mark.position, text=mark.text, author=mark.author, at=mark.at
+            )
             for mark in entry.bookmarks
         ]
         return {"session": session.hex(), "bookmarks": rows}
 
-    async def _apply(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> AnnotationChange:
+    async def _apply(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> calls.AnnotationChange:
         session = await self._find_session(prefix)
         entry = await self._annotations.entry(session) or IndexEntry(session)
         try:
@@ -145,7 +132,7 @@ class AnnotationApi:
             )
         return resolve_prefix(wanted, await self._annotations.find_by_prefix(wanted))
 
-    async def _all(self, request: Request[AnnotationsArguments]) -> AnnotationList:
+    async def _all(self, request: Request[calls.AnnotationsArguments]) -> calls.AnnotationList:
         """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
@@ -155,12 +142,12 @@ class AnnotationApi:
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(session))) for session in named]
         return {"sessions": [entry_json(entry) for entry in entries if entry is not None]}
 
-    async def _devices(self, _request: Request[NoFields]) -> DeviceList:
+    async def _devices(self, _request: Request[NoFields]) -> calls.DeviceList:
         """List the owner's devices, marking those that were paired with the same single-use offer."""
         devices = await self._annotations.devices()
         uses = Counter(device.offer for device in devices if device.offer)
         rows = [
-            DeviceRow(node=node.hex(), name=name, at=at, offer=offer.hex() or None, reused=uses[offer] > 1)
+            calls.DeviceRow(node=node.hex(), name=name, at=at, offer=offer.hex() or None, reused=uses[offer] > 1)
             for at, node, name, offer in devices
         ]
         return {"devices": rows}

@@ -15,17 +15,6 @@ from node.control.server import ControlServer, Request
 from node.exits import NotFoundError, UnavailableError, UsageError
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.keys import key_calls
-from node.sessions.keys.key_calls import (
-    DrillKeysArguments,
-    DrillKeysResult,
-    ExportKeysArguments,
-    ExportKeysResult,
-    HandOverArguments,
-    HandOverResult,
-    KeyTestReport,
-    RotateKeysArguments,
-    RotateKeysResult,
-)
 from node.sessions.keys.key_export import check_export, export
 from node.sessions.keys.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
@@ -57,7 +46,7 @@ class KeyApi:
     def _is_missing_keys(self) -> bool:
         return bool(self._opened.store.peek_rows(CATALOG, ("unreadable",), None, 1))
 
-    async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
+    async def _export(self, request: Request[key_calls.ExportKeysArguments]) -> key_calls.ExportKeysResult:
         """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
         phrase = validate_new_passphrase(request.args["passphrase"], request.args["again"])
         home = self._opened.home
@@ -70,7 +59,7 @@ class KeyApi:
         data, export_warning = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
         return {"export": b64encode(data).decode(), "lacks": export_warning}
 
-    async def _hand_over(self, request: Request[HandOverArguments]) -> HandOverResult:
+    async def _hand_over(self, request: Request[key_calls.HandOverArguments]) -> key_calls.HandOverResult:
         """Encrypt one session's secret under a passphrase, and sign the result."""
         opened = self._opened
         phrase = validate_new_passphrase(request.args["passphrase"], request.args["passphrase"])
@@ -87,7 +76,7 @@ class KeyApi:
 
         return {"handover": (await trio.to_thread.run_sync(signed, limiter=VAULT_LIMITER)).hex()}
 
-    async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
+    async def _drill(self, request: Request[key_calls.DrillKeysArguments]) -> key_calls.DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
         opened = self._opened
         fd = request.take_fd()
@@ -101,7 +90,7 @@ class KeyApi:
                 if (records := trio.from_thread.run(load_one, opened.store, session)) is not None:
                     yield records
 
-        def check() -> KeyTestReport:
+        def check() -> key_calls.KeyTestReport:
             with os.fdopen(fd, "rb") as file:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
@@ -120,7 +109,7 @@ class KeyApi:
 
         return {"drill": await trio.to_thread.run_sync(check, limiter=VAULT_LIMITER)}
 
-    async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
+    async def _rotate(self, request: Request[key_calls.RotateKeysArguments]) -> key_calls.RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
         home = self._opened.home
         of_account = request.args.get("account") is True

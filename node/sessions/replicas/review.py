@@ -32,15 +32,9 @@ from node.sessions.index.pointer import write_pointer
 from node.sessions.index.superseded import retire_metadata_archives
 from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one, opened_at
+from node.sessions.replicas import replication_status
 from node.sessions.replicas.placement import DOSSIERS, STANDING, WANTED, CopiesWanted, Placement, read_copies_wanted
 from node.sessions.replicas.replication import Replication
-from node.sessions.replicas.replication_status import (
-    TOTALS,
-    ReplicationTally,
-    read_standing,
-    standing_of,
-    standing_rows,
-)
 from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
@@ -84,7 +78,7 @@ class SessionReview:
         """Called when replicas are to be withdrawn."""
         self.is_stale = False
         """Whether an older release has run since the rows were written, so that all sessions need a review."""
-        self._totals = read_standing(library.store.peek(STANDING, TOTALS))
+        self._totals = replication_status.read_standing(library.store.peek(STANDING, replication_status.TOTALS))
         self._wanted = read_copies_wanted(library.store.peek)
         self._changed: dict[SessionId, bool] = {}
         """The sessions to review, each with whether to resume its unfinished work."""
@@ -171,16 +165,16 @@ class SessionReview:
 
     async def _load_totals(self) -> None:
         """Add up the rows, and note the sessions that have none or are unsettled. Reads two rows per session."""
-        totals = ReplicationTally()
+        totals = replication_status.ReplicationTally()
         async for key, _ in self._store.scan(summaries.TABLE):
-            standing = read_standing(self._store.peek(STANDING, ("session", *key)))
-            totals = totals.replacing(ReplicationTally(), standing)
+            standing = replication_status.read_standing(self._store.peek(STANDING, ("session", *key)))
+            totals = totals.replacing(replication_status.ReplicationTally(), standing)
             if not standing.sessions or standing.unsettled or self.is_stale or not self._wanted.is_counted:
                 self.note(SessionId(bytes(key[1])), resume=True)  # type: ignore[arg-type]
         async for key, _ in self._store.scan(summaries.TABLE, reverse=True, limit=BATCH):  # a crash may have hit these
             self.note(SessionId(bytes(key[1])), resume=True)  # type: ignore[arg-type]
         if totals != self._totals:
-            await self._store.commit([Put(STANDING, TOTALS, encode(totals))])
+            await self._store.commit([Put(STANDING, replication_status.TOTALS, encode(totals))])
             self._totals = totals
 
     async def _note_next_in_turn(self) -> bool:
@@ -211,15 +205,15 @@ class SessionReview:
                         continue
                     started = opened_at(opening)
                     is_stale = self._store.peek(STANDING, ("stale", started, session)) is not None
-                    old = read_standing(self._store.peek(STANDING, ("session", started, session)))
-                    new = ReplicationTally(sessions=1)
+                    old = replication_status.read_standing(self._store.peek(STANDING, ("session", started, session)))
+                    new = replication_status.ReplicationTally(sessions=1)
                     with suppress(MalformedError):  # `verify` reports damaged records
                         new = await self._review(started, session, rows, resume=resume)
                     if new != old or is_stale:
-                        rows += standing_rows(started, session, new)
+                        rows += replication_status.standing_rows(started, session, new)
                         totals = totals.replacing(old, new)
                 if rows:
-                    await self._store.commit([*rows, Put(STANDING, TOTALS, encode(totals))])
+                    await self._store.commit([*rows, Put(STANDING, replication_status.TOTALS, encode(totals))])
                     self._totals = totals
         await trio.lowlevel.checkpoint()
 
@@ -234,10 +228,10 @@ class SessionReview:
 
     async def _review(
         self, started: Millis, session: SessionId, rows: list[Put | Delete], *, resume: bool
-    ) -> ReplicationTally:
+    ) -> replication_status.ReplicationTally:
         """Count one session, and add to `rows` its bodies that are missing from the catalog."""
         if self._store.peek(DELETIONS, (session,)) is not None:
-            return ReplicationTally(sessions=1)
+            return replication_status.ReplicationTally(sessions=1)
         summary = await self._summary(started, session)
         filed = self._store.peek(DOSSIERS, (session,))
         dossier = None if filed is None else unpack(Placement, filed)
@@ -253,7 +247,7 @@ class SessionReview:
         if dossier is not None and weakest is not None:
             rows += self._catalog.queue(self._index_bodies(dossier, copies))
             is_settled &= await self._retire(session, copies.keys(), copies[weakest] or 0)
-        standing = standing_of(summary, weakest, lambda file: copies[file] or 0, self._wanted.copies)
+        standing = replication_status.standing_of(summary, weakest, lambda file: copies[file] or 0, self._wanted.copies)
         return standing._replace(unsettled=int(not is_settled))
 
     async def _summary(self, started: Millis, session: SessionId) -> Summary:

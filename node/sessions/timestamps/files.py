@@ -17,14 +17,7 @@ from consensus.ids import SessionId
 from consensus.records import pack
 from node.sessions.records import SessionRecords
 from pipeline import durable
-from pipeline.proofs.timestamps import (
-    RESPONSE_BYTES_MAX,
-    RecordKind,
-    SignedRecords,
-    Subject,
-    Timestamp,
-    Timestamps,
-)
+from pipeline.proofs import timestamps
 
 _TOKEN_NAME: Final = re.compile(r"(opening|manifest|head)(?:-([0-9]{1,12}))?\.[0-9a-f]{16}\.tsr")
 
@@ -35,7 +28,7 @@ class StoredTimestamps:
 
     encoded: bytes | None = None
     """The content of `timestamps.cbor`, or None if there is no intact token."""
-    records: SignedRecords | None = None
+    records: timestamps.SignedRecords | None = None
     """The records that the tokens cover."""
     damaged: tuple[Path, ...] = ()
     """The files that were left out. A damaged token must not make an intact recording invalid."""
@@ -51,11 +44,11 @@ class TimestampFiles:
 
     path: Path
 
-    def has(self, session: SessionId, subject: Subject, url: str) -> bool:
+    def has(self, session: SessionId, subject: timestamps.Subject, url: str) -> bool:
         """Return whether an authority's token for a record is stored."""
         return self._file(session, subject, url).exists()
 
-    def add(self, session: SessionId, subject: Subject, url: str, response: bytes) -> None:
+    def add(self, session: SessionId, subject: timestamps.Subject, url: str, response: bytes) -> None:
         """Store a token durably, unless another process has stored an earlier one. Raises OSError."""
         self._create(self._file(session, subject, url), response)
 
@@ -86,8 +79,8 @@ class TimestampFiles:
         files = sorted((self.path / kept.opening.session.hex()).glob("*.tsr"))
         if not files or kept.manifest_bytes is None:
             return StoredTimestamps()
-        records = SignedRecords(kept.opening_bytes, kept.heads, kept.manifest_bytes)
-        tokens = list[Timestamp]()
+        records = timestamps.SignedRecords(kept.opening_bytes, kept.heads, kept.manifest_bytes)
+        tokens = list[timestamps.Timestamp]()
         damaged = list[Path]()
         for file in files:
             try:
@@ -95,9 +88,9 @@ class TimestampFiles:
             except (OSError, MalformedError):
                 damaged.append(file)
         tokens.sort(key=lambda token: (token.kind, token.number))
-        return StoredTimestamps(pack(Timestamps(tuple(tokens))) if tokens else None, records, tuple(damaged))
+        return StoredTimestamps(pack(timestamps.Timestamps(tuple(tokens))) if tokens else None, records, tuple(damaged))
 
-    def _file(self, session: SessionId, subject: Subject, url: str) -> Path:
+    def _file(self, session: SessionId, subject: timestamps.Subject, url: str) -> Path:
         authority = hashlib.sha256(url.encode()).hexdigest()[:16]
         return self.path / session.hex() / f"{subject.name.replace(' ', '-')}.{authority}.tsr"
 
@@ -113,12 +106,12 @@ class TimestampFiles:
             durable.create(file, data)
 
 
-def _read(file: Path, records: SignedRecords) -> Timestamp:
+def _read(file: Path, records: timestamps.SignedRecords) -> timestamps.Timestamp:
     """Read a token and check it against its record. Raises OSError, MalformedError."""
     from pipeline.proofs.rfc3161 import read_token
 
     name = _TOKEN_NAME.fullmatch(file.name)
-    if name is None or file.stat().st_size > RESPONSE_BYTES_MAX:
+    if name is None or file.stat().st_size > timestamps.RESPONSE_BYTES_MAX:
         raise MalformedError("the file is not a token")
-    subject = Subject(RecordKind[name[1].upper()], int(name[2] or 0))
-    return Timestamp(*subject, read_token(file.read_bytes(), records.of(subject)).response)
+    subject = timestamps.Subject(timestamps.RecordKind[name[1].upper()], int(name[2] or 0))
+    return timestamps.Timestamp(*subject, read_token(file.read_bytes(), records.of(subject)).response)

@@ -19,20 +19,10 @@ from typing import Final, Self
 import trio
 
 from consensus.errors import LucidError
-from node.store import Delete, Put
+from node.store import Delete, Put, migrate
 from node.store.counts import SEQUENCE
 from node.store.integrity import REDO
 from node.store.lmdb import MAP_BYTES, OPEN_TIMEOUT_S, LmdbStore
-from node.store.migrate import (
-    COMPARED,
-    STORE_ID,
-    UNKNOWN_COMMITS,
-    Differences,
-    RowProgress,
-    compare,
-    ignore_progress,
-    upload,
-)
 from node.store.mongodb.mongorows import ADOPT, MongoHead, MongoRows, OtherWriterError, check_size
 from node.store.rows import row_key
 from pipeline.stores import NoSpaceError, free_bytes
@@ -56,7 +46,7 @@ def mismatch(title: str, head: MongoHead | None, store: bytes | None, commits: i
                 0, f"a move to {title} is not finished: run `lucid-node store move` where it started"
             )
         return OtherWriterError(0, f"{title} has the records of another node or machine: {ADOPT}")
-    if head.commits < commits != UNKNOWN_COMMITS:
+    if head.commits < commits != migrate.UNKNOWN_COMMITS:
         return ClusterMismatchError(
             0,
             f"{title} is older than this machine's copy ({head.commits:,} commits against {commits:,}), "
@@ -92,7 +82,7 @@ class MongoStore(LmdbStore):
         stays: bool = False,
         patience_s: float = OPEN_TIMEOUT_S,
         whole: bool = False,
-        progress: RowProgress = ignore_progress,
+        progress: migrate.RowProgress = migrate.ignore_progress,
     ) -> AsyncIterator[Self]:
         """Open the rows with their local copy in a directory. With `whole`, every row is compared first.
 
@@ -110,11 +100,11 @@ class MongoStore(LmdbStore):
                 check_size(op.table, op.value)
         return await super().commit(ops)
 
-    async def _catch_up(self, *, whole: bool = False, progress: RowProgress = ignore_progress) -> None:
+    async def _catch_up(self, *, whole: bool = False, progress: migrate.RowProgress = migrate.ignore_progress) -> None:
         """Bring the local copy up to date with MongoDB."""
         rows = self._rows
         have = self.commits()
-        self._id = self.raw(STORE_ID) or b""
+        self._id = self.raw(migrate.STORE_ID) or b""
         head = await trio.to_thread.run_sync(rows.take, self._id) or await trio.to_thread.run_sync(rows.head)
         if (error := mismatch(rows.title, head, self._id, have)) is not None:
             raise error
@@ -125,41 +115,41 @@ class MongoStore(LmdbStore):
                 await self.write_raw({**await trio.to_thread.run_sync(rows.values, head.keys), **reached})
             else:
                 await self._download(progress)
-                await self.write_raw({**reached, COMPARED: b""})
+                await self.write_raw({**reached, migrate.COMPARED: b""})
                 whole = False
-        if whole or self.raw(COMPARED) is None:
+        if whole or self.raw(migrate.COMPARED) is None:
             await self._merge(progress)
         self._sent = head.commits
 
-    async def _download(self, progress: RowProgress) -> None:
+    async def _download(self, progress: migrate.RowProgress) -> None:
         """Make a copy that is behind equal to MongoDB."""
         if missing := await trio.to_thread.run_sync(self._rows.missing, abandon_on_cancel=True):
             raise incomplete(self._rows.title, missing, f"restore the database, or {FROM_COPY}")
 
-        async def take(differences: Differences) -> None:
+        async def take(differences: migrate.Differences) -> None:
             await self.write_raw({key: theirs for key, (_, theirs) in differences.items()})
 
-        await compare(self, self._rows, take, progress)
+        await migrate.compare(self, self._rows, take, progress)
 
-    async def _merge(self, progress: RowProgress) -> None:
+    async def _merge(self, progress: migrate.RowProgress) -> None:
         """Compare two sides with the same commits. A row missing on one side was lost there, and is copied back."""
         has_downloaded = False
 
-        async def restore(differences: Differences) -> None:
+        async def restore(differences: migrate.Differences) -> None:
             nonlocal has_downloaded
             if any(None not in values for values in differences.values()):
                 raise ClusterMismatchError(
                     0, f"{self._rows.title} and this machine's copy have different records: {ADOPT}, or {FROM_COPY}"
                 )
-            await upload(self._rows, {key: values for key, values in differences.items() if values[1] is None})
+            await migrate.upload(self._rows, {key: values for key, values in differences.items() if values[1] is None})
             if lost := {key: theirs for key, (ours, theirs) in differences.items() if ours is None}:
                 has_downloaded = True
                 await self.write_raw(lost)
 
-        self.repaired += await compare(self, self._rows, restore, progress)
+        self.repaired += await migrate.compare(self, self._rows, restore, progress)
         # The redo log may have been written from the incomplete copy. Without its position it is rewritten at the next
         # opening.
-        await self.write_raw({COMPARED: b"", **({row_key(REDO, ()): None} if has_downloaded else {})})
+        await self.write_raw({migrate.COMPARED: b"", **({row_key(REDO, ()): None} if has_downloaded else {})})
 
     async def _prepare(self) -> None:
         if self._sent != self.commits():

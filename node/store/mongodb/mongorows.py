@@ -23,15 +23,8 @@ from urllib.parse import unquote, urlsplit
 
 import pymongo
 from blake3 import blake3
-from pymongo import DeleteOne, MongoClient, ReplaceOne
+from pymongo import DeleteOne, MongoClient, ReplaceOne, errors
 from pymongo.client_session import ClientSession
-from pymongo.errors import (
-    ConfigurationError,
-    InvalidOperation,
-    InvalidURI,
-    OperationFailure,
-    PyMongoError,
-)
 from pymongo.read_concern import ReadConcern
 from pymongo.read_preferences import ReadPreference
 from pymongo.write_concern import WriteConcern
@@ -150,7 +143,7 @@ class MongoRows:
                 password=password if "@" in urlsplit(url).netloc else None,
                 connect=False,  # not before the members' names are checked
             )
-        except (InvalidURI, ConfigurationError, ValueError) as error:
+        except (errors.InvalidURI, errors.ConfigurationError, ValueError) as error:
             raise InvalidClusterUrlError(f"{url} is not a valid cluster URL: {error}") from error
         database = database_of(url)
         hosts = unquote(urlsplit(url).netloc.rpartition("@")[2])
@@ -173,12 +166,12 @@ class MongoRows:
         try:
             with pymongo.timeout(BULK_TIMEOUT_S) if is_bulk else nullcontext():
                 yield
-        except PyMongoError as error:
-            if isinstance(error, OperationFailure) and not error.timeout:
+        except errors.PyMongoError as error:
+            if isinstance(error, errors.OperationFailure) and not error.timeout:
                 hint = ": check the user name in store.at, and store.password_file" if error.code in _AUTH else ""
                 raise OSError(0, f"{self.title} rejects the request ({_reason(error)}){hint}") from error
             why = re.split(", Timeout:| \\(configured timeouts", str(error))[0][:300]
-            if isinstance(error, (ConfigurationError, InvalidOperation)):
+            if isinstance(error, (errors.ConfigurationError, errors.InvalidOperation)):
                 raise OSError(0, f"{self.title} cannot be used ({why})") from error
             raise ClusterUnavailableError(
                 f"{self.title} does not respond ({why}): start it, or check its members' logs"
@@ -373,7 +366,7 @@ def _changes(rows: Rows) -> "list[ReplaceOne[dict[str, Any]] | DeleteOne]":
     ]
 
 
-def _reason(error: OperationFailure) -> str:
+def _reason(error: errors.OperationFailure) -> str:
     """Return the server's message. A bulk write has one for each document that failed, and none of its own."""
     details = error.details or {}
     reports = [details, *details.get("writeErrors", ()), *details.get("writeConcernErrors", ())]

@@ -11,22 +11,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from consensus.ids import Address, keccak256
-from node.testbed.sandbox import tvm
+from node.testbed.sandbox import ledger, tvm
 from node.testbed.sandbox.blocks import VERSION, Sandbox, SandboxBlock, txid
 from node.testbed.sandbox.fronts import Front
-from node.testbed.sandbox.ledger import (
-    BANDWIDTH,
-    ENERGY,
-    FREE,
-    TRX,
-    SandboxAccount,
-    SandboxWorld,
-    TransactionInfo,
-    TransactionRefusedError,
-    check_signatures,
-    log_json,
-    used,
-)
 from node.testbed.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json, without_zeros
 from node.tron.addresses import format_address, parse
 
@@ -78,7 +65,7 @@ class WalletApi:
         return self._sandbox.solid if self._is_solid else self._sandbox.head
 
     @property
-    def _world(self) -> SandboxWorld:
+    def _world(self) -> ledger.SandboxWorld:
         return self._sandbox.solid_world if self._is_solid else self._front.world
 
     def _address(self, asked: RequestFields, address: Address) -> str:
@@ -145,7 +132,7 @@ class WalletApi:
 
     # ------------------------------------------------------------------ accounts
 
-    def _holding(self, asked: RequestFields) -> tuple[Address, SandboxAccount | None]:
+    def _holding(self, asked: RequestFields) -> tuple[Address, ledger.SandboxAccount | None]:
         address = parse(str(asked["address"]))
         return address, self._world.accounts.get(address)
 
@@ -164,21 +151,21 @@ class WalletApi:
             "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
             "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
             "frozenV2": [
-                without_zeros({"amount": holding.staked[BANDWIDTH]}),
-                without_zeros({"type": "ENERGY", "amount": holding.staked[ENERGY]}),
+                without_zeros({"amount": holding.staked[ledger.BANDWIDTH]}),
+                without_zeros({"type": "ENERGY", "amount": holding.staked[ledger.ENERGY]}),
                 {"type": "TRON_POWER"},
             ],
             "unfrozenV2": [
                 without_zeros({"type": "ENERGY" if kind else "", "unfreeze_amount": sun, "unfreeze_expire_time": due})
                 for kind, sun, due in holding.unfreezing
             ],
-            "delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH),
-            "acquired_delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH, 1),
+            "delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, ledger.BANDWIDTH),
+            "acquired_delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, ledger.BANDWIDTH, 1),
             "account_resource": without_zeros(
                 {
-                    "energy_usage": used(holding, ENERGY, self._head.ms),
-                    "delegated_frozenV2_balance_for_energy": self._world.lent(address, ENERGY),
-                    "acquired_delegated_frozenV2_balance_for_energy": self._world.lent(address, ENERGY, 1),
+                    "energy_usage": ledger.used(holding, ledger.ENERGY, self._head.ms),
+                    "delegated_frozenV2_balance_for_energy": self._world.lent(address, ledger.ENERGY),
+                    "acquired_delegated_frozenV2_balance_for_energy": self._world.lent(address, ledger.ENERGY, 1),
                 }
             ),
         }
@@ -191,22 +178,22 @@ class WalletApi:
         response: dict[str, object] = {
             "freeNetLimit": self._world.parameters["getFreeNetLimit"],
             "TotalNetLimit": self._world.parameters["getTotalNetLimit"],
-            "TotalNetWeight": self._world.staked[BANDWIDTH] // TRX,
+            "TotalNetWeight": self._world.staked[ledger.BANDWIDTH] // ledger.TRX,
             "TotalEnergyLimit": self._world.parameters["getTotalEnergyCurrentLimit"],
-            "TotalEnergyWeight": self._world.staked[ENERGY] // TRX,
+            "TotalEnergyWeight": self._world.staked[ledger.ENERGY] // ledger.TRX,
         }
-        for kind, name in ((FREE, "freeNet"), (BANDWIDTH, "Net"), (ENERGY, "Energy")):
-            response[f"{name}Used"] = used(holding, kind, self._head.ms)
+        for kind, name in ((ledger.FREE, "freeNet"), (ledger.BANDWIDTH, "Net"), (ledger.ENERGY, "Energy")):
+            response[f"{name}Used"] = ledger.used(holding, kind, self._head.ms)
             response[f"{name}Limit"] = self._world.limit(address, kind)
         return without_zeros(response)
 
     def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, object]:
         address = parse(str(asked["owner_address"]))
-        kind = _integer(asked, "type", BANDWIDTH)
-        if address not in self._world.accounts or kind not in {BANDWIDTH, ENERGY}:
+        kind = _integer(asked, "type", ledger.BANDWIDTH)
+        if address not in self._world.accounts or kind not in {ledger.BANDWIDTH, ledger.ENERGY}:
             return {}
         sun = self._world.lendable(address, kind, self._head.ms)
-        return {"max_size": sun} if sun >= TRX else {}
+        return {"max_size": sun} if sun >= ledger.TRX else {}
 
     # ------------------------------------------------------------------ contracts
 
@@ -238,7 +225,7 @@ class WalletApi:
     def triggerconstantcontract(self, asked: RequestFields) -> dict[str, object]:
         try:
             ran = self._view(asked)
-        except TransactionRefusedError as error:
+        except ledger.TransactionRefusedError as error:
             return {"result": _result(asked, error.code, str(error))}
         result: dict[str, object] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
@@ -247,7 +234,7 @@ class WalletApi:
             "energy_used": ran.energy,
             "energy_penalty": ran.penalty,
             "constant_result": [ran.output.hex()],
-            "logs": log_json(ran),
+            "logs": ledger.log_json(ran),
         }
         return {
             "result": result,
@@ -273,7 +260,7 @@ class WalletApi:
         entry = self._front.transaction(bytes.fromhex(str(asked["value"])))
         return {} if entry is None or entry[0].number > self._head.number else self._transaction(asked, *entry)
 
-    def _info(self, asked: RequestFields, receipt: TransactionInfo) -> dict[str, object]:
+    def _info(self, asked: RequestFields, receipt: ledger.TransactionInfo) -> dict[str, object]:
         response = dict(receipt)
         if "contract_address" in receipt:
             response["contract_address"] = self._address(asked, parse(receipt["contract_address"]))
@@ -305,8 +292,8 @@ class WalletApi:
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
         }
         try:
-            permission, weight, signers = check_signatures(self._world, transaction)
-        except TransactionRefusedError as error:
+            permission, weight, signers = ledger.check_signatures(self._world, transaction)
+        except ledger.TransactionRefusedError as error:
             return response | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
         return response | {
             "result": {} if weight >= permission.threshold else {"code": "NOT_ENOUGH_PERMISSION"},
@@ -334,13 +321,13 @@ class WalletApi:
             "txid": txid(transaction).hex(),
         }
 
-    def _broadcast(self, transaction: Any) -> TransactionRefusedError | None:
+    def _broadcast(self, transaction: Any) -> ledger.TransactionRefusedError | None:
         """Put a transaction into the pool; return the refusal, if any."""
         if self._front.remember(txid(transaction)):
-            return TransactionRefusedError("DUP_TRANSACTION_ERROR", "Transaction already exists.")
+            return ledger.TransactionRefusedError("DUP_TRANSACTION_ERROR", "Transaction already exists.")
         try:
             if not self.is_deaf:
                 self._sandbox.broadcast(transaction)
-        except TransactionRefusedError as error:
+        except ledger.TransactionRefusedError as error:
             return error
         return None

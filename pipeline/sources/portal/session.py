@@ -21,16 +21,6 @@ import trio
 from pipeline.session import cause
 from pipeline.sources.portal import consent, dialog
 from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
-from pipeline.sources.portal.dialog import (
-    BACK_END,
-    PATH,
-    PREFIX,
-    SERVICE,
-    Abilities,
-    DeclinedError,
-    DesktopSession,
-    InputDevices,
-)
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
 
@@ -85,13 +75,13 @@ class PortalOptions:
 class PortalSession:
     """The desktop's permission to capture, and perhaps to send input. Create it with `open_portal`."""
 
-    def __init__(self, bus: Bus, abilities: Abilities, options: PortalOptions) -> None:
+    def __init__(self, bus: Bus, abilities: dialog.Abilities, options: PortalOptions) -> None:
         self.bus = bus
         self.abilities = abilities
         self.is_window = options.window
         self.streams: tuple[PortalStream, ...] = ()
         """The recorded streams. While `is_live`, each has its place in the picture."""
-        self.devices = InputDevices(0)
+        self.devices = dialog.InputDevices(0)
         self.has_clipboard = False
         self.generation = 0
         """The number of desktop sessions so far. Pressed keys and the clipboard's ownership end with each."""
@@ -137,7 +127,9 @@ class PortalSession:
         """
         if self._trouble:
             raise PortalError(self._trouble)
-        return await self.bus.call(SERVICE, PATH, f"{PREFIX}{interface}.{method}", f"o{signature}", self._handle, *args)
+        return await self.bus.call(
+            dialog.SERVICE, dialog.PATH, f"{dialog.PREFIX}{interface}.{method}", f"o{signature}", self._handle, *args
+        )
 
     @contextmanager
     def signals(self, interface: str) -> Iterator[trio.MemoryReceiveChannel[Signal]]:
@@ -146,7 +138,7 @@ class PortalSession:
 
         def listen(signal: Signal) -> None:
             # The connection has one session at a time, whose first signals can precede the answer to Start.
-            if signal.interface == PREFIX + interface:
+            if signal.interface == dialog.PREFIX + interface:
                 send.send_nowait(signal._replace(body=signal.body[1:]))
 
         with self.bus.listening(listen):
@@ -244,7 +236,7 @@ class PortalSession:
         self._trouble = STOPPED if self._closed_handle == grant.handle else ""
         self.note_pictures(None)
 
-    async def _ask(self) -> DesktopSession:
+    async def _ask(self) -> dialog.DesktopSession:
         """Start a session of the desktop, with advice if its dialog appears, and keep its token."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._advise)
@@ -278,7 +270,7 @@ class PortalSession:
             except OSError as problem:
                 self._options.tell(f"your consent cannot be remembered ({problem}): the desktop will ask again")
 
-    async def _select(self, grant: DesktopSession) -> tuple[PortalStream, ...]:
+    async def _select(self, grant: dialog.DesktopSession) -> tuple[PortalStream, ...]:
         """Name the streams, and return those to record. The chosen monitor is never replaced by another."""
         names = {} if self.is_window else await self._options.connectors()
         streams = tuple(
@@ -322,7 +314,7 @@ class PortalSession:
             try:
                 await consent.register(self.bus, None)  # a portal that was restarted has forgotten us
                 await self._start()
-            except* DeclinedError:
+            except* dialog.DeclinedError:
                 self._token, self._previous_token = self._previous_token, ""
                 if not self._token:
                     self._end("the desktop's dialog was cancelled", has_failed=False)
@@ -354,7 +346,7 @@ class PortalSession:
     def _on_signal(self, signal: Signal) -> None:
         if self.ended.is_set():
             return
-        if (signal.interface, signal.member) == (f"{PREFIX}Session", "Closed"):
+        if (signal.interface, signal.member) == (f"{dialog.PREFIX}Session", "Closed"):
             self._closed_handle = signal.path
             if signal.path == self._handle:
                 self._trouble = CRASHED if self._has_crashed else LOCKED if self._is_locked else STOPPED
@@ -364,7 +356,7 @@ class PortalSession:
         elif (signal.interface, signal.member) == (DAEMON, "NameOwnerChanged"):
             name, previous, _ = signal.body
             # The GTK back end runs beside the desktop's own, and has no part in screen sharing.
-            if previous and name != f"{BACK_END}.gtk" and self._handle and self._closed_handle != self._handle:
+            if previous and name != f"{dialog.BACK_END}.gtk" and self._handle and self._closed_handle != self._handle:
                 self._has_crashed = True
                 self.interrupt(CRASHED)
 
@@ -393,8 +385,8 @@ async def open_portal(options: PortalOptions) -> AsyncIterator[PortalSession]:
     async with open_bus(options.address) as bus, trio.open_nursery() as nursery:
         await consent.register(bus, options.applications)
         session = PortalSession(bus, await dialog.find_abilities(bus), options)
-        await bus.subscribe(sender=SERVICE, path_namespace=PATH)
-        for name in (SERVICE, BACK_END):
+        await bus.subscribe(sender=dialog.SERVICE, path_namespace=dialog.PATH)
+        for name in (dialog.SERVICE, dialog.BACK_END):
             await bus.subscribe(sender=DAEMON, member="NameOwnerChanged", first_argument_under=name)
         for service in _SCREEN_SAVERS:
             await bus.subscribe(sender=service, interface=service, member="ActiveChanged")
