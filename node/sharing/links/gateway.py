@@ -2,7 +2,7 @@
 
     GET /                    the viewer
     GET /desk                a WebSocket: the link's handshake, then the sharing protocol
-    PUT, GET /files/TOKEN/…  a browser's file transfers, which GuestFiles carries out as it does for `connect`
+    /files/TOKEN/…           a browser's file transfers, which GuestFiles carries out as it does for `connect`
 
 Admission, rights and policies are the desktop's business, so they are the same for every guest.
 
@@ -12,9 +12,8 @@ strangers, the oldest is closed. A guest needs only seconds to authenticate, so 
 
 import json
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
-from functools import partial
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from math import inf
 from typing import Final
 
@@ -30,7 +29,8 @@ from node.net.serving import ConnectionServer
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_list import GuestState
 from node.sharing.connections.guests import GuestRefusedError, LinkGuest
-from node.sharing.guest.guest_files import FILES, GuestFiles
+from node.sharing.guest.guest_files import FILES
+from node.sharing.links.link_files import LinkFiles
 from node.sharing.links.link_handshake import OwnerHandshake
 from node.sharing.links.websocket_stream import WebSocketStream
 from node.sharing.protocol import GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, SharingMessageKind
@@ -38,8 +38,9 @@ from node.sharing.viewer_file import send_viewer
 
 _CORS: Final = (
     (b"access-control-allow-origin", b"*"),
-    (b"access-control-allow-methods", b"GET, PUT"),
-    (b"access-control-allow-headers", b"content-type"),
+    (b"access-control-allow-methods", b"GET, PUT, DELETE"),
+    (b"access-control-allow-headers", b"content-type, range, if-range"),
+    (b"access-control-expose-headers", b"etag, content-range"),
 )
 """The standalone viewer has no origin. The token in the path authorises a request, not the origin or a cookie."""
 _ESCAPED_FRAGMENT: Final = ("/%23", "/%25")
@@ -148,8 +149,7 @@ class Gateway:
         self._announce = announce
         self._handshake = OwnerHandshake(address, desktop.opening, identity, desktop.redeem)
         self._connections = GatewayConnections()
-        self._files = dict[str, tuple[NodeId, GuestFiles]]()
-        """The file transfers of each open WebSocket, by its token."""
+        self._files = LinkFiles(entrance)
 
     async def run(
         self,
@@ -159,7 +159,9 @@ class Gateway:
     ) -> None:
         """Serve until cancelled."""
         most = 2 * (STRANGERS_MAX + GUESTS_MAX * GUEST_CONNECTIONS_MAX)  # so that GatewayConnections decides
-        await ConnectionServer(EventLog(), most).run(listener, self.serve, task_status=task_status)
+        async with bare_nursery() as nursery:
+            nursery.start_soon(self._files.run)
+            await ConnectionServer(EventLog(), most).run(listener, self.serve, task_status=task_status)
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         """Serve one connection until it ends, or exceeds a limit."""
@@ -173,8 +175,8 @@ class Gateway:
         """Answer one request, and return whether the connection can be reused."""
         path = request.target.decode("latin-1")
         token, _, name = path.removeprefix(f"/{FILES}").partition("/")
-        if token in self._files and request.method != b"OPTIONS":
-            guest, files = self._files[token]
+        if (transfers := self._files.find(token)) and request.method != b"OPTIONS":
+            guest, files = transfers
             self._connections.authenticate(connection, guest)
             with suppress(ValueError, RecursionError):  # a malformed query
                 return await files.serve(http, request, name)
@@ -213,24 +215,7 @@ class Gateway:
         if listed.link is None:
             listed.link = guest
             self._announce(guest)
-        files = GuestFiles(partial(self._open_stream, guest.key), partial(_report_transfer, socket))
-        self._files[challenge.token] = guest.key, files
-        try:
+        with self._files.connected(guest.key, challenge.token, socket):
             await serve_guest(self._entrance, guest.key, socket)
-        finally:
-            del self._files[challenge.token]
         if guest.in_browser and listed.state is GuestState.INVITED and not listed.has_timed_out:
             self._on_declined(guest.key)
-
-    @asynccontextmanager
-    async def _open_stream(self, guest: NodeId) -> AsyncIterator[trio.SocketStream]:
-        """Open another stream to the desktop on behalf of an authenticated guest."""
-        ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
-        async with bare_nursery() as nursery, ours:
-            nursery.start_soon(serve_guest, self._entrance, guest, theirs)
-            yield ours
-
-
-async def _report_transfer(socket: WebSocketStream, kind: bytes, state: Mapping[str, object]) -> None:
-    with suppress(trio.BrokenResourceError):
-        await socket.send(kind[0], json.dumps(state).encode())

@@ -26,7 +26,7 @@ class LinkedHarness(DesktopHarness):
         self.announced = []
         self.marked = []
         permission = Permission(self.desk.refusal, self.desk.wait_until_refused)
-        self.files = shared and SharedFiles(shared, permission, lambda *_, **__: None, self.devices.put)
+        self.files = shared and SharedFiles(shared, permission, self.desk.audit, self.devices.put)
         self.gateway = Gateway(f"127.0.0.1:{port}", self.entrance(), OWNER, self.announced.append)
 
     def entrance(self):
