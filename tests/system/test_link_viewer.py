@@ -179,7 +179,7 @@ async def visiting(folder, settings, **options):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(guest.screen.run)
             nursery.start_soon(desk.monitor_guests)
-            nursery.start_soon(stage.files.announce, desk.guests, desk.wait_changed)
+            nursery.start_soon(stage.files.announce)
             yield guest
             nursery.cancel_scope.cancel()
 

@@ -38,6 +38,10 @@ class FileRefusedError(LucidError):
     """A transfer was refused or cancelled. The message gives the reason."""
 
 
+class PeerRefusedError(FileRefusedError):
+    """The other side has ended a transfer. The message is that side's own text."""
+
+
 class ConnectionLostError(LucidError):
     """The connection broke before the transfer was complete. It can be retried."""
 
@@ -151,7 +155,7 @@ class TransferStream:
         if not message.content:
             raise ConnectionLostError(LOST)
         try:
-            raise FileRefusedError(str(json.loads(message.content)))
+            raise PeerRefusedError(str(json.loads(message.content)))
         except ValueError as error:
             raise BadMessageError("the reason for the refusal is not valid JSON") from error
 
@@ -174,9 +178,12 @@ class TransferStream:
                 await self.next()
 
 
-async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict[str, object]:
+async def send_file(
+    line: TransferStream, what: TransferSource, at: int, before_send: Callable[[int], None] = lambda _count: None
+) -> dict[str, object]:
     """Send a file's content from offset `at` to its end, and return the receiver's final message.
 
+    `before_send` is called with the size of each piece, and with 0 before the checksum. It may refuse them.
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
     pace = SendWindow(at)
@@ -190,9 +197,11 @@ async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict
             while pace.in_flight >= pace.room:
                 moved = trio.Event()
                 await moved.wait()
+            before_send(len(piece))
             end += len(piece)
             pace.record_sent(end)
             await line.send(SharingMessageKind.DATA, piece)
+        before_send(0)
         await line.send_json(SharingMessageKind.WHOLE, {"digest": what.digest()})
 
     async with bare_nursery() as nursery:

@@ -5,7 +5,7 @@
 
 An upload's name is sanitised, and a folder is recreated in new directories (folder_uploads.py). A download must be an
 entry of the directory; a subdirectory is sent as an archive (folder_archive.py).
-The audit trail records every transfer, whether it succeeds or not.
+The audit trail records every transfer, whether it succeeds or not (transfer_account.py).
 """
 
 import errno
@@ -23,11 +23,9 @@ import trio
 
 from consensus.ids import NodeId
 from node.exits import reason
-from node.net.nursery import bare_nursery
 from node.sharing.clipboards.clipboard import FILES, PICTURE
 from node.sharing.connections.guests import Guest
 from node.sharing.files.file_transfer import (
-    GOODBYE_S,
     ConnectionLostError,
     FileRefusedError,
     TransferStream,
@@ -38,7 +36,10 @@ from node.sharing.files.file_transfer import (
 from node.sharing.files.filenames import clean, free_names
 from node.sharing.files.folder_archive import FolderArchive
 from node.sharing.files.folder_uploads import FolderUploads
+from node.sharing.files.transfer_account import AuditedTransfer
 from node.sharing.files.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.policies.policy import file_refusal
 from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
 from pipeline.proofs.rights import Right
 from pipeline.stores import free_bytes
@@ -79,19 +80,6 @@ def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
     return entries
 
 
-class Permission(NamedTuple):
-    """The desktop's permission checks for file transfers."""
-
-    refusal: Callable[[NodeId, Right], str]
-    """Returns why a node may not use a right, or an empty string if it may."""
-    refused: Callable[[NodeId, Right], Awaitable[str]]
-    """Waits until a node may no longer use a right, and returns the reason."""
-    file: Callable[[str, int], str] = lambda _name, _size: ""
-    """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
-    is_once: Callable[[Right], bool] = lambda _right: False
-    """Returns whether a right is allowed for only one file."""
-
-
 class _Upload(NamedTuple):
     """A file that a guest offers. FolderUploads checks `batch` and `directory`."""
 
@@ -109,11 +97,11 @@ class _OpenDownload(NamedTuple):
     version: str
 
 
-class _ResumableTransfer:
-    """The state of a transfer across reconnects."""
+class _ResumableTransfer(AuditedTransfer):
+    """An upload, which continues on a new connection."""
 
-    def __init__(self, line: TransferStream) -> None:
-        self.line = line
+    def __init__(self, desktop: SharedDesktop, node: NodeId, right: Right, line: TransferStream, item: str) -> None:
+        super().__init__(desktop, node, right, line, item)
         self._next = trio.Event()
         self.over = trio.Event()
         self.scope = trio.CancelScope()
@@ -139,32 +127,21 @@ class _ResumableTransfer:
 class SharedFiles:
     """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
 
-    def __init__(
-        self,
-        folder: Path,
-        permission: Permission,
-        audit: Callable[..., None],
-        paste: Callable[..., Awaitable[None]],
-        *,
-        offers_folders: bool = False,
-    ) -> None:
-        """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard.
-
-        With `offers_folders`, guests may also download the subdirectories.
-        """
+    def __init__(self, folder: Path, desktop: SharedDesktop, *, offers_folders: bool = False) -> None:
+        """Create the handler. With `offers_folders`, guests may also download the subdirectories."""
+        self._desktop = desktop
         self._offers_folders = offers_folders
         self._folder_uploads = FolderUploads(folder)
-        self._uploads = 0
-        self._paste = paste
         self._copied = b""
         self._copies = 0
         self.folder = folder
-        self._permission = permission
-        self._audit = audit
+        self._versions = dict[tuple[NodeId, Right], str]()
+        """The version of each guest's last download, on which a right that was allowed once may have been spent."""
         self._coming = dict[tuple[NodeId, str], _ResumableTransfer]()
         self._finished = dict[tuple[NodeId, str], dict[str, object]]()
         self._promised = 0
-        self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, TRANSFERS_MAX))
+        self._room = defaultdict[tuple[NodeId, bool], trio.CapacityLimiter](lambda: trio.CapacityLimiter(TRANSFERS_MAX))
+        """Two queues for each guest, so that a refusal does not wait for the running transfers."""
 
     # ------------------------------------------------------------------ the directory
 
@@ -198,31 +175,28 @@ class SharedFiles:
                 by_name[next(candidate for candidate in candidates if candidate not in by_name)] = name, about
         return by_name
 
+    def _file_refusal(self, name: str, size: int) -> str:
+        return file_refusal(self._desktop.policy, name, size)
+
     def _archive_size(self, name: str) -> int | None:
         """Return the size of a subdirectory's archive, or None if it would be empty."""
         try:
-            archive = FolderArchive(self.folder, name, self._permission.file)
+            archive = FolderArchive(self.folder, name, self._file_refusal)
         except (FileRefusedError, OSError):
             return 0  # the folder stays in the list, so that a guest who requests it learns the reason
         return archive.size if archive.files else None
 
-    async def announce(self, guests: list[Guest], changed: Callable[[], Awaitable[None]]) -> None:
-        """Send the file list to guests who may download, whenever it changes, until cancelled.
-
-        `changed` waits for a change of the guests or their rights.
-        """
+    async def announce(self) -> None:
+        """Send the file list to guests who may download, whenever it changes, until cancelled."""
         announced_to = dict[Guest, list[dict[str, object]]]()
         while True:
-            here = [
-                guest
-                for guest in guests
-                if not guest.watches and not self._permission.refusal(guest.node, Right.DOWNLOAD)
-            ]
+            here = self._desktop.recipients(Right.DOWNLOAD)
             listing = list[dict[str, object]]()
             started = trio.current_time()
             if here:
                 with suppress(FileRefusedError):  # the directory does not exist
                     listing = build_file_list(await trio.to_thread.run_sync(self.listing))
+                here = self._desktop.recipients(Right.DOWNLOAD)  # listing takes time
             for guest in here:
                 if announced_to.get(guest) != listing:
                     guest.enqueue(SharingMessageKind.LIST, listing)
@@ -230,30 +204,30 @@ class SharedFiles:
             if here:
                 await trio.sleep(max(POLL_S, (trio.current_time() - started) / POLL_SHARE))
             else:
-                await changed()
+                await self._desktop.wait_changed()
 
-    def _open(self, name: str, fields: dict[str, object]) -> _OpenDownload:
+    def _open(self, name: str, fields: dict[str, object], is_once: bool) -> _OpenDownload:
         """Open a listed file or folder, never a symbolic link or a device. Raises FileRefusedError."""
         if (listed := self._entries().get(name)) is None:
             raise FileRefusedError(_GONE)
         entry, about = listed
         with _translate_os_errors("read"):
             if stat.S_ISDIR(about.st_mode):
-                return self._open_folder(entry, fields)
+                return self._open_folder(entry, fields, is_once)
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
             file = os.fdopen(os.open(self.folder / entry, flags), "rb")
         about = os.fstat(file.fileno())
         fields["size"] = about.st_size
-        if why := self._permission.file(name, about.st_size) if stat.S_ISREG(about.st_mode) else _GONE:
+        if why := self._file_refusal(name, about.st_size) if stat.S_ISREG(about.st_mode) else _GONE:
             file.close()
             raise FileRefusedError(why)
         return _OpenDownload(file, about.st_size, f"{about.st_ino}-{about.st_mtime_ns}-{about.st_size}")
 
-    def _open_folder(self, name: str, fields: dict[str, object]) -> _OpenDownload:
-        archive = FolderArchive(self.folder, name, self._permission.file)
+    def _open_folder(self, name: str, fields: dict[str, object], is_once: bool) -> _OpenDownload:
+        archive = FolderArchive(self.folder, name, self._file_refusal)
         if not archive.files:
             raise FileRefusedError(_GONE)
-        if archive.files > 1 and self._permission.is_once(Right.DOWNLOAD):
+        if archive.files > 1 and is_once:
             raise FileRefusedError(_ONLY_ONE)
         fields["files"] = archive.files
         return _OpenDownload(archive, archive.size, archive.version)
@@ -268,14 +242,15 @@ class SharedFiles:
     async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
         """Put uploaded files on the desktop's clipboard."""
         paths = [self.folder / clean(name) for name in names if isinstance(name, str)]
-        if self._permission.refusal(node, Right.PASTE) or not all(map(os.path.isfile, paths)):
+        if self._desktop.refusal(node, Right.PASTE) or not all(map(os.path.isfile, paths)):
             return
         uris = [path.as_uri() for path in paths]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
-        await self._paste(
+        self._desktop.audit(Right.PASTE, node=node.hex(), files=len(paths))
+        self._desktop.spend(node, Right.PASTE)
+        await self._desktop.clipboard.offer(
             {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
         )
-        self._audit(Right.PASTE, node=node.hex(), files=len(paths))
 
     # ------------------------------------------------------------------ guests
 
@@ -295,57 +270,47 @@ class SharedFiles:
                 await line.receive_json(SharingMessageKind.WHOLE)
                 await line.send_json(SharingMessageKind.WHOLE, done)
             return
-        coming = self._coming[key] = _ResumableTransfer(line)
-        right = Right.UPLOAD
-        run = partial(
-            self._receive, node, _Upload(name, size, request.get("batch", ""), request.get("directory", [])), coming
-        )
-        if request.get("as") == PICTURE:
-            right = Right.PASTE
-            run = partial(self._receive_picture, coming, size)
+        is_picture = request.get("as") == PICTURE
+        right = Right.PASTE if is_picture else Right.UPLOAD
+        coming = self._coming[key] = _ResumableTransfer(self._desktop, node, right, line, f"upload {key[1]}")
+        coming.fields |= {"name": name, "size": size}
+        upload = _Upload(name, size, request.get("batch", ""), request.get("directory", []))
         try:
-            crossed = await self._account(node, right, name, size, coming, run)
-            if crossed:
+            if await self._run(coming, partial(self._receive_picture if is_picture else self._receive, coming, upload)):
                 if isinstance(beside := request.get("beside"), list) and not request.get("directory"):
-                    await self._paste_files(node, [*beside, crossed["name"]])
-                self._finished[key] = done = {name: crossed[name] for name in ("digest", "name")}
+                    await self._paste_files(node, [*beside, coming.fields["name"]])
+                self._finished[key] = done = {name: coming.fields[name] for name in ("digest", "name")}
                 if len(self._finished) > LISTED_MAX:
                     del self._finished[next(iter(self._finished))]
                 with suppress(ConnectionLostError):
                     await coming.line.send_json(SharingMessageKind.WHOLE, done)
         finally:
             del self._coming[key]
+            coming.finish()
             coming.over.set()
 
-    async def _receive(
-        self, node: NodeId, upload: _Upload, coming: _ResumableTransfer, fields: dict[str, object]
-    ) -> None:
-        name, size = upload.name, upload.size
-        self._check_upload(name, size)
-        self._promised += size
-        self._uploads += 1
+    async def _receive(self, coming: _ResumableTransfer, upload: _Upload) -> None:
+        self._check_upload(upload.name, upload.size)
+        self._promised += upload.size
         try:
             with ExitStack() as stack:
-                part, parents = await trio.to_thread.run_sync(self._create_upload, node, upload, stack)
+                part, parents = await trio.to_thread.run_sync(self._create_upload, coming.node, upload, stack)
                 try:
-                    await self._take(coming, part, fields)
+                    await self._take(coming, part)
                 except BaseException:
                     part.discard()
                     raise
-            fields["name"] = "/".join((*parents, part.path.name))
+            coming.fields["name"] = "/".join((*parents, part.path.name))
         finally:
-            self._promised -= size
-            self._uploads -= 1
+            self._promised -= upload.size
 
     def _check_upload(self, name: str, size: int) -> None:
-        if why := self._permission.file(name, size):
+        if why := self._file_refusal(name, size):
             raise FileRefusedError(why)
         if not 0 <= size <= FILE_BYTES_MAX:
             raise FileRefusedError(f"files are limited to {FILE_BYTES_MAX // 10**9} GB: split it into parts")
         if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
             raise FileRefusedError("there is not enough space on the owner's disk")
-        if self._uploads and self._permission.is_once(Right.UPLOAD):  # two files could finish at the same moment
-            raise FileRefusedError(_ONLY_ONE)
 
     def _create_upload(self, node: NodeId, upload: _Upload, stack: ExitStack) -> tuple[PartialUpload, tuple[str, ...]]:
         """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
@@ -358,16 +323,16 @@ class SharedFiles:
             stack.callback(directory.close)
             return PartialUpload(directory.path, name, size), directory.names
 
-    async def _receive_picture(self, coming: _ResumableTransfer, size: int, fields: dict[str, object]) -> None:
-        part = ImageUpload(size)
-        await self._take(coming, part, fields)
-        await self._paste({PICTURE: part.content.getvalue()})
+    async def _receive_picture(self, coming: _ResumableTransfer, upload: _Upload) -> None:
+        part = ImageUpload(upload.size)
+        await self._take(coming, part)
+        await self._desktop.clipboard.offer({PICTURE: part.content.getvalue()})
 
-    async def _take(self, coming: _ResumableTransfer, part: PartialUpload, fields: dict[str, object]) -> None:
+    async def _take(self, coming: _ResumableTransfer, part: PartialUpload) -> None:
         async def put(piece: bytes) -> None:
-            with _translate_os_errors("written"):
+            coming.move(len(piece))
+            with _translate_os_errors("written"), trio.CancelScope(shield=True):  # what is counted must be written
                 await trio.to_thread.run_sync(part.write, piece)
-            fields["passed"] = part.at
 
         digest = ""
         while not digest:
@@ -378,85 +343,53 @@ class SharedFiles:
                 await coming.wait_for_resume()
         if (part.at, part.digest()) != (part.size, digest):
             raise FileRefusedError("the file was corrupted in transit: send it again")
+        coming.move(0)  # an empty file is a use too
         with _translate_os_errors("written"):
-            fields["name"] = await trio.to_thread.run_sync(part.finish)
-        fields["digest"] = digest
+            coming.fields |= {"name": await trio.to_thread.run_sync(part.finish), "digest": digest}
 
     async def send(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Serve a guest's download."""
         request = parse_fields(first, name=str, at=int, version=str)
-        is_copied = request.get("as") == PICTURE
+        right = Right.COPY if request.get("as") == PICTURE else Right.DOWNLOAD
+        name = request["name"]
+        transfer = AuditedTransfer(self._desktop, node, right, line, f"{self._versions.get((node, right))} {name}")
+        transfer.fields |= {"name": clean(name), "size": 0}
+        await self._run(transfer, partial(self._send, transfer, name, request["at"], request["version"]))
 
-        async def run(fields: dict[str, object]) -> None:
-            if is_copied:
-                file, size, version = self._open_copied()
-            else:
-                file, size, version = await trio.to_thread.run_sync(self._open, request["name"], fields)
-            with closing(file):
-                fields["size"] = size
-                if request["version"] not in {"", version} or not 0 <= request["at"] <= size:
-                    raise FileRefusedError("the file has changed: download it again")
-                kept = FileDownload(file, size)
-                await line.send_json(SharingMessageKind.GO, {"at": request["at"], "size": size, "version": version})
-                try:
-                    fields["digest"] = (await send_file(line, kept, request["at"]))["digest"]
-                finally:
-                    fields["passed"] = kept.passed
-                if fields["digest"] != kept.digest():
-                    raise BadMessageError("the guest's checksum does not match the file that was sent")
+    async def _send(self, transfer: AuditedTransfer, name: str, at: int, wanted_version: str) -> None:
+        fields = transfer.fields
+        if transfer.right is Right.COPY:
+            file, size, version = self._open_copied()
+        else:
+            is_once = self._desktop.grants.is_once(transfer.node, transfer.right)
+            file, size, version = await trio.to_thread.run_sync(self._open, name, fields, is_once)
+        with closing(file):
+            fields["size"] = size
+            if wanted_version not in {"", version} or not 0 <= at <= size:
+                raise FileRefusedError("the file has changed: download it again")
+            transfer.item = f"{version} {name}"
+            transfer.check()
+            self._versions[transfer.node, transfer.right] = version
+            fields |= {"at": at} if at else {}
+            kept = FileDownload(file, size)
+            await transfer.line.send_json(SharingMessageKind.GO, {"at": at, "size": size, "version": version})
+            answer = await send_file(transfer.line, kept, at, transfer.move)
+            if at + transfer.passed != size or answer["digest"] != kept.digest():
+                raise BadMessageError("the guest's checksum does not match the file that was sent")
+            fields["digest"] = answer["digest"]
 
-        await self._account(
-            node, Right.COPY if is_copied else Right.DOWNLOAD, clean(request["name"]), 0, _ResumableTransfer(line), run
-        )
-
-    async def _account(
-        self,
-        node: NodeId,
-        right: Right,
-        name: str,
-        size: int,
-        coming: _ResumableTransfer,
-        run: Callable[[dict[str, object]], Awaitable[None]],
-    ) -> dict[str, object]:
-        """Run a transfer while it is allowed, and write the outcome to the audit trail.
-
-        Return the audit fields, or an empty dict if the transfer failed.
-        """
-        fields: dict[str, object] = {"name": name, "size": size, "passed": 0}
-        if not self._room[node].available_tokens:  # an upload that may never resume must not hold up a new transfer
-            waits = [other.waiting for key, other in self._coming.items() if key[0] == node and other.waiting]
+    async def _run(self, transfer: AuditedTransfer, work: Callable[[], Awaitable[None]]) -> bool:
+        """Run a transfer when it is its turn, and return whether it is complete."""
+        node, is_refused = transfer.node, bool(transfer.refusal)
+        room = self._room[node, is_refused]
+        if not is_refused and not room.available_tokens:  # an upload that may never resume gives up its place
+            waits = [other.waiting for other in self._coming.values() if other.node == node and other.waiting]
             for wait in waits[:1]:
                 wait.cancel()
-        async with self._room[node]:
-            try:
-                await self._while_allowed(node, right, coming, partial(run, fields))
-            except (FileRefusedError, ConnectionLostError, BadMessageError) as error:
-                self._audit("refused", node=node.hex(), right=right, reason=str(error), **fields)
-                await coming.line.refuse(str(error))
-                fields = {}
-            else:
-                del fields["passed"]
-                self._audit(right, node=node.hex(), **fields)
-            finally:
-                await trio.sleep(PAUSE_S)
-        return fields
-
-    async def _while_allowed(
-        self, node: NodeId, right: Right, coming: _ResumableTransfer, run: Callable[[], Awaitable[None]]
-    ) -> None:
-        if why := self._permission.refusal(node, right):
-            raise FileRefusedError(why)
-        async with bare_nursery() as nursery:
-
-            async def watch() -> None:
-                why = await self._permission.refused(node, right)
-                with trio.move_on_after(GOODBYE_S):
-                    await coming.line.send_json(SharingMessageKind.NO, why)
-                raise FileRefusedError(why)
-
-            nursery.start_soon(watch)
-            await run()
-            nursery.cancel_scope.cancel()
+        async with room:
+            is_complete = await transfer.run(work)
+            await trio.sleep(PAUSE_S)
+        return is_complete
 
 
 def _display_name(name: str) -> str:

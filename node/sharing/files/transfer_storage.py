@@ -116,8 +116,7 @@ class FileDownload:
         self._digest = blake3()
         self._hashed = 0
         self._block = b""
-        self.passed = 0
-        """The last block read, and the number of bytes acknowledged."""
+        """The last block read."""
 
     async def read(self, at: int) -> bytes:
         """Return some bytes from offset `at`. Raises FileRefusedError if the file has been truncated."""
@@ -140,7 +139,7 @@ class FileDownload:
         return piece
 
     def taken(self, end: int) -> None:
-        self.passed = end
+        """Ignore an acknowledgement: a resumed download reads the file again."""
 
     def digest(self) -> str:
         return self._digest.hexdigest()

@@ -24,7 +24,7 @@ from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import GuestChannel
-from node.sharing.files.shared_folder import Permission, SharedFiles
+from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import ADDRESSES
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.host_commands import HostCommandHandler
@@ -39,7 +39,7 @@ from node.sharing.host.sockets import accept_guests, serve_owner
 from node.sharing.host.takeover import take_over_display
 from node.sharing.input.devices import Devices
 from node.sharing.invitation import Invitation
-from node.sharing.policies.policy import UNRESTRICTED, file_refusal
+from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import AGAIN, GUESTS, OWNER
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
@@ -145,23 +145,10 @@ class SharingHost:
         )
 
     def _create_files(self) -> SharedFiles:
-        desktop, named = self._desktop, self._context.request.files
-
-        def report_transfer(kind: str, **fields: object) -> None:
-            self._report_event(kind, **fields)
-            for right in known_rights([kind]):
-                desktop.spend(NodeId(bytes.fromhex(str(fields["node"]))), right)
-
+        named = self._context.request.files
         return SharedFiles(
             Path(named or downloads() / f"lucid-{self._opening.session.hex()[:12]}").absolute(),
-            Permission(
-                desktop.refusal,
-                desktop.wait_until_refused,
-                partial(file_refusal, desktop.policy),
-                lambda right: any(desktop.grants.is_once(guest.node, right) for guest in desktop.guest_list),
-            ),
-            report_transfer,
-            desktop.clipboard.offer,
+            self._desktop,
             offers_folders=not named,  # an owner who names a directory does not expect its subdirectories to be shared
         )
 
@@ -210,7 +197,7 @@ class SharingHost:
         nursery.start_soon(self._reconnect.watch, desktop.end)
         nursery.start_soon(desktop.monitor_guests)
         nursery.start_soon(desktop.share_clipboard, self._files.set_copied_image)
-        nursery.start_soon(self._files.announce, desktop.guests, desktop.wait_changed)
+        nursery.start_soon(self._files.announce)
         nursery.start_soon(desktop.enforce_time_limits)
         nursery.start_soon(self._commands.confirmations.expire, context.observer.say)
         nursery.start_soon(self._close_when_stopped)

@@ -8,7 +8,7 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.sharing.files.shared_folder import Permission, SharedFiles
+from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.links.gateway import Gateway
 from node.sharing.links.link import FINGERPRINT_BYTES, Link
@@ -25,8 +25,8 @@ class LinkedHarness(DesktopHarness):
         self.port = port
         self.announced = []
         self.marked = []
-        permission = Permission(self.desk.refusal, self.desk.wait_until_refused)
-        self.files = shared and SharedFiles(shared, permission, self.desk.audit, self.devices.put)
+        self.devices.offer = self.devices.put
+        self.files = shared and SharedFiles(shared, self.desk)
         self.gateway = Gateway(f"127.0.0.1:{port}", self.entrance(), OWNER, self.announced.append)
 
     def entrance(self):

@@ -89,7 +89,7 @@ async def test_upload_limits_and_policy(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(folder_uploads, "DIRECTORIES_MAX", DEPTH_MAX + 1)
     deepest = ["d"] * DEPTH_MAX
     async with transfer_harness(tmp_path, Right.UPLOAD) as one:
-        one.policy = replace(UNRESTRICTED, no_files=("*.exe",))
+        one.stage.desk.grants.policy = replace(UNRESTRICTED, no_files=("*.exe",))
         assert "policy" in (await one.upload("a.exe", b"", directory=["programs"], batch="p"))["error"]
         assert "16 levels" in (await one.upload("a", b"", directory=[*deepest, "d"], batch="x"))["error"]
         await one.upload("a", b"", directory=deepest, batch="x")
@@ -125,7 +125,7 @@ async def test_folder_download_omits_what_guests_may_not_have(tmp_path: Path) ->
     os.mkfifo(shared / "docs/pipe")
     os.utime(shared / "docs/empty", (0, 0))
     async with transfer_harness(shared, Right.DOWNLOAD, offers_folders=True) as one:
-        one.policy = replace(UNRESTRICTED, no_files=("*.pem",))
+        one.stage.desk.grants.policy = replace(UNRESTRICTED, no_files=("*.pem",))
         data = await one.request("GET files/docs%20(1).zip")
         assert unpack(data) == public | {"docs/a (1).txt": b"renamed"}
         kind, fields = (await one.trail(1))[0]

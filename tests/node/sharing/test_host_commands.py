@@ -17,7 +17,7 @@ from node.control.schema import check_arguments
 from node.exits import CheckFailedError, UsageError
 from node.home.data_directory import Home
 from node.sessions.recording.recorder import Recorder
-from node.sharing.files.shared_folder import Permission, SharedFiles
+from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import OBEY
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
 from node.sharing.policies.policy import UNRESTRICTED
@@ -62,8 +62,7 @@ class Owner:
 
     def __init__(self, stage: DesktopHarness, folder: Path, **options: Any) -> None:
         self.output, self.offered, self.recorder = list[str](), list[Any](), Recorder()
-        permission = Permission(stage.desk.refusal, stage.desk.wait_until_refused, lambda _name, _length: "")
-        files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
+        files = SharedFiles(folder / "files", stage.desk)
         self.orders = HostCommandHandler(
             stage.desk,
             cast(ReconnectEndpoint, self),

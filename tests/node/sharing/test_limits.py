@@ -2,7 +2,6 @@
 
 import json
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -13,7 +12,7 @@ from consensus.ids import Millis, NodeId
 from node.sharing.clipboards.clipboard import Clipboard
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.input.input_queue import InputInjector
-from node.sharing.policies.policy import UNRESTRICTED, PolicyViolationError, file_refusal
+from node.sharing.policies.policy import UNRESTRICTED, PolicyViolationError
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
@@ -168,7 +167,7 @@ async def test_file_transfers_are_filtered_by_policy(tmp_path: Path) -> None:
     (tmp_path / "b.exe").touch()
     (tmp_path / "large").write_bytes(bytes(101))
     async with transfer_harness(tmp_path, Right.UPLOAD, Right.DOWNLOAD) as one:
-        one.files._permission = one.files._permission._replace(file=partial(file_refusal, policy))
+        one.stage.desk.grants.policy = policy
         assert (await one.upload("a.txt", b"a"))["name"] == "a.txt"
         for name, body in (("A.EXE", b"a"), ("more.txt", bytes(101))):
             await one.upload(name, body)

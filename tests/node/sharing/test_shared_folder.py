@@ -21,14 +21,13 @@ from node.sharing.clipboards.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.files import shared_folder as hosting_files
 from node.sharing.files.file_transfer import SendWindow
-from node.sharing.files.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
+from node.sharing.files.shared_folder import FILE_BYTES_MAX, LISTED_MAX, SharedFiles, build_file_list
 from node.sharing.files.transfer_storage import PNG, PartialUpload
 from node.sharing.guest import guest_files
 from node.sharing.guest.guest_files import GuestFiles
-from node.sharing.policies.policy import UNRESTRICTED, file_refusal
-from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
-from pipeline.proofs.rights import RIGHT_NAMES, Right
-from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
+from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind, SharingMessageReader
+from pipeline.proofs.rights import Right
+from tests.node.sharing.test_desktop import KEYS, DesktopHarness, FakeGuest, desktop_harness
 from tests.system.waiting import PATIENCE_S
 
 CONTENT = random.Random(1).randbytes(40 * PIECE_BYTES + 7)
@@ -46,15 +45,8 @@ class TransferHarness:
 
     def __init__(self, stage: DesktopHarness, folder: Path, nursery: trio.Nursery, *, offers_folders: bool) -> None:
         self.stage, self._nursery = stage, nursery
-        desk = stage.desk
-        self.policy = UNRESTRICTED
-        permission = Permission(
-            desk.refusal,
-            desk.wait_until_refused,
-            lambda name, size: file_refusal(self.policy, name, size),
-            lambda right: right in desk.grants.once,
-        )
-        self.files = SharedFiles(folder, permission, self.audit, self.paste, offers_folders=offers_folders)
+        stage.devices.offer = self.paste
+        self.files = SharedFiles(folder, stage.desk, offers_folders=offers_folders)
         self.events = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
         self.breaks_after: int | None = None
@@ -80,11 +72,6 @@ class TransferHarness:
         )
         async with ours:
             yield cast(trio.SocketStream, ours)
-
-    def audit(self, kind: str, **fields: object) -> None:
-        self.stage.trail.append((kind, fields))
-        if kind in RIGHT_NAMES:
-            self.stage.desk.spend(bytes.fromhex(fields["node"]), kind)
 
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
@@ -123,9 +110,11 @@ class TransferHarness:
 
 
 @asynccontextmanager
-async def transfer_harness(folder: Path, *rights: str, offers_folders: bool = False) -> AsyncIterator[TransferHarness]:
+async def transfer_harness(
+    folder: Path, *rights: str, offers_folders: bool = False, watches: bool = False
+) -> AsyncIterator[TransferHarness]:
     async with desktop_harness() as stage, trio.open_nursery() as nursery:
-        await stage.connect(KEYS[0]).join(stage.desk.invite(1_000)[0])
+        await stage.connect(KEYS[0]).join(stage.desk.invite(1_000, watches=watches)[0])
         for right in rights:
             stage.desk.allow(right)
         stage.trail.clear()
@@ -196,6 +185,54 @@ async def test_refused_transfers_are_explained_and_audited(tmp_path: Path, monke
         refused = [fields["name"] for kind, fields in await one.trail(5) if kind == "refused"]
         assert refused == ["large", "half", "full", "no", "a"]
     assert os.listdir(tmp_path / "new") == []
+
+
+@pytest.mark.parametrize("right", [Right.DOWNLOAD, Right.COPY])
+async def test_single_use_covers_one_content_until_it_has_arrived(tmp_path: Path, right: Right) -> None:
+    request = {"name": "a", "at": 0, "version": ""} | ({"as": PICTURE} if right is Right.COPY else {})
+    async with transfer_harness(tmp_path) as one:
+
+        def offer(content: bytes) -> None:
+            (tmp_path / "a").write_bytes(content)
+            one.files.set_copied_image(content)
+
+        async def fetch(*, confirms: bool = False) -> tuple[str, int]:
+            """Fetch without acknowledging, and return the kind of the trail's line and the bytes that it counts."""
+            one.stage.trail.clear()
+            async with one.connection() as stream:
+                guest = FakeGuest(KEYS[0], stream)
+                await guest.send(SharingMessageKind.FETCH, request)
+                async for message in SharingMessageReader(stream.receive_some, 1 << 20):
+                    if message.kind is SharingMessageKind.WHOLE and confirms:
+                        await guest.send(message.kind, message.content)
+                    elif message.kind in {SharingMessageKind.WHOLE, SharingMessageKind.NO}:
+                        break
+            while not (lines := [line for line in one.stage.trail if "size" in line[1]]):
+                await one.trail(len(one.stage.trail) + 1)
+            return lines[0][0], lines[0][1].get("passed", lines[0][1]["size"])
+
+        offer(b"first")
+        one.stage.desk.allow(right, once=True)
+        assert [await fetch(), await fetch()] == [("refused", 5), ("refused", 5)]
+        assert not one.stage.desk.allowed
+        offer(b"second")
+        assert await fetch() == ("refused", 0)
+        one.stage.desk.allow(right, once=True)
+        assert [await fetch(confirms=True), await fetch()] == [(right, 6), ("refused", 0)]
+
+
+async def test_observer_is_refused_at_the_first_attempt(tmp_path: Path) -> None:
+    async with transfer_harness(tmp_path, Right.DOWNLOAD, watches=True) as one:
+        assert b"not an observer" in await one.request("GET files/a")
+        assert len(one.passed) == 1
+
+
+async def test_trail_attributes_a_reason_to_the_guest_who_gave_it(tmp_path: Path) -> None:
+    async with transfer_harness(tmp_path, Right.UPLOAD) as one, one.connection() as stream:
+        guest = FakeGuest(KEYS[0], stream)
+        await guest.send(SharingMessageKind.OFFER, {"id": "1", "name": "a", "size": 9})
+        await guest.send(SharingMessageKind.NO, "the owner's disk is full")
+        assert (await one.trail(1))[0][1]["reason"] == "the guest reports: the owner's disk is full"
 
 
 async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) -> None:
