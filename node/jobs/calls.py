@@ -15,6 +15,7 @@ class _FixedArguments(TypedDict):
     area: NotRequired[Annotated[str, "`screen` (the default), `monitor`, `window`, or for `share` also `fresh`."]]
     area_name: NotRequired[Annotated[str, "The monitor's name or number, or the window's title."]]
     control: NotRequired[Annotated[bool, "For `share`: allow keyboard and mouse from the start."]]
+    admit: NotRequired[Annotated[str, "For `share`: `ask` makes each guest wait for admission (default: `auto`)."]]
     invitation: NotRequired[Annotated[str, "For `connect`: the link or invitation."]]
 
 

@@ -56,6 +56,7 @@ def job_request(args: Mapping[str, object]) -> RecordRequest | ShareJob | Connec
     if values["audit_files"] and not is_fresh:
         raise UsageError("opened files can be recorded only on a fresh desktop: choose one, or turn that option off")
     policy_file = values.pop("policy")
+    values["admit"] = args.get("admit", "auto")
     allow = (Right.KEYBOARD, Right.MOUSE) if args.get("control") else ()
     # A fresh desktop shows nothing of the owner's screen, and may be shared by a node that has none.
     return ShareJob(ShareRequest(fresh=is_fresh, indicator=not is_fresh, allow=allow, **values), policy_file)

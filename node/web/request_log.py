@@ -38,7 +38,7 @@ VIEWING_S: Final = 600
 ESSENTIAL: Final = frozenset(
     {
         *("start recording", "control recording pause", "control recording resume", "control recording stop"),
-        *("delete", "hold", "end job stop", "desk deny", "desk end", "desk stop", "desk cancel"),
+        *("delete", "hold", "end job stop", "desk deny", "desk refuse", "desk end", "desk stop", "desk cancel"),
         *("revoke proof links", "revoke token", "remove account"),
     }
 )

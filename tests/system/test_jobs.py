@@ -196,12 +196,15 @@ async def visit_and_stop(owner: Visitor, guest: Visitor, invitation: str) -> Non
     async with websocket(f"{url.replace('http', 'ws', 1)}desk") as page:
         await watch(page, b"W")
         await page.send_message(b'O["chat"]')
+        waiting = await owner.sees(r'value="admit"><input type="hidden" name="node" value="(\w+)"')
+        session = await owner.sees(r'name="session" value="(\w+)"')
+        if invitation.startswith("http"):
+            code = await guest.sees(r'verification code[^<]*<b class="id">([^<]+)')
+            await owner.sees(f'Admit “Ann”.* Code <b class="id">{code}<')
+        await owner.send("/remote", session=session, do="admit", node=waiting, level="control")
+        await owner.sees("(?s)>connected<.*May use: Keyboard, Mouse")
         await page.send_message(b"c<b>hello")
         assert invitation not in await owner.sees("(?s).*writes: <b>hello.*")
-        if invitation.startswith("http"):
-            code = r'verification code[^<]*<b class="id">([^<]+)'
-            assert await owner.sees(code) == await guest.sees(code)
-        session = await owner.sees(r'name="session" value="(\w+)"')
         await watch(page, b"c")
         await owner.send("/remote", session=session, do="say", text="Hello, Ann")
         assert json.loads(await watch(page, b"c"))["text"] == "Hello, Ann"
@@ -221,7 +224,7 @@ async def test_share_and_connect_by_link(folder: Path, private_tor) -> None:
     ):
         await owner.send("/remote/share", area="window", area_name="--no such window")
         await owner.sees("(?s)Sharing failed.*--no such window")
-        await owner.send("/remote/share", rights="watch")
+        await owner.send("/remote/share")
         link = await owner.sees("<code>(http[^<]+)</code>")
         await owner.sees("The link is reachable")
         await visit_and_stop(owner, guest, link)
@@ -234,9 +237,8 @@ async def test_share_a_fresh_desktop_and_connect_by_invitation(folder: Path) -> 
     homes = [with_web_ui(Home(network.path(number))) for number in (0, 1)]
     async with visitor(homes[0], "") as owner, visitor(homes[1], "") as guest:
         await network.met([0, 1])
-        await owner.send("/remote/share", area="fresh", way="invitation", rights="control")
+        await owner.send("/remote/share", area="fresh", way="invitation")
         invitation = await owner.sees("<code>lucid-node connect ([^<]+)</code>")
-        await owner.sees('aria-checked="true">Keyboard')
         await visit_and_stop(owner, guest, invitation)
         await guest.send("/remote/connect", invitation=invitation)
         await guest.sees("The desktop is ready to open")

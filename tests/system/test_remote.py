@@ -1,4 +1,4 @@
-"""The owner manages a shared desktop from the web UI: sees the guest's requests, grants rights and revokes them."""
+"""The owner manages a shared desktop from the web UI: admits a guest, grants requested rights and revokes them."""
 
 import tempfile
 from collections.abc import Iterator
@@ -43,6 +43,15 @@ async def acknowledge_frames(guest: WebSocketConnection) -> None:
                 await guest.send_message(b"S" + data[1:5])
 
 
+async def admit(tab: Browser) -> None:
+    """Answer the question that appears without a reload."""
+    await wait_for_script(tab, "return document.title.startsWith('(1) ')")
+    await tab.says("waiting for admission")
+    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
+    await tab.press(label="Admit to watch")
+    await tab.says("Permissions of this guest")
+
+
 async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
     """Check that requests appear live without disturbing a form being edited, and that granted rights take effect."""
     await tab.press(label="View the desktop")
@@ -61,14 +70,13 @@ async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketC
         True,
         "307",
     ]
-    axe = await trio.Path(AXE).read_text()
-    assert await tab.run(f"{axe}; {AXE_VIOLATIONS}") == []
+    assert await tab.run(AXE_VIOLATIONS) == []
     await tab.press(label="Allow")
     await wait_for_script(tab, "return document.getElementById('confirmation')")
     await guest.send_message(b'I[["t", "too early"]]')
     assert await tab.run(AXE_VIOLATIONS) == []
     await tab.press(label="Confirm")
-    await sharing.until("Guests may use: keyboard.")
+    await sharing.until("may use: keyboard. Other guests may use: nothing.")
     await guest.send_message(b'I[["t", "grue\\u00df\\n"]]')
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")
     await tab.press(label="Deny")
@@ -100,13 +108,14 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
             await wait_for_script(tab, "return location.pathname === '/'")
             await tab.show(f"{where}/remote")
             assert "No desktop is being shared" in await tab.run(MAIN_TEXT)
-            async with program(owner, "share", "--display", display) as sharing:
+            async with program(owner, "share", "--display", display, "--admit", "ask") as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 await wait_for_script(tab, f"{MAIN_TEXT}.includes('An invitation is valid until')")
                 async with program(homes.path(GUEST), "connect", invitation, "--no-browser") as visiting:
                     url = (await visiting.until("The desktop is at ")).split()[-1]
                     async with websocket(f"{url}desk") as guest:
                         nursery.start_soon(acknowledge_frames, guest)
+                        await admit(tab)
                         await sharing.until("has connected.")
                         await check_guest_requests(tab, sharing, guest, received)
                         await tab.press(label="Revoke all permissions")

@@ -19,7 +19,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.policies import policy_names, policy_path
-from node.web.pages.remote import render_remote
+from node.web.pages.remote import listed_guests, render_remote
 from node.web.rendering import page, see_other
 from pipeline.proofs.rights import CONTROL
 
@@ -107,7 +107,7 @@ async def _start(request: Request, ask: DaemonClient, command: str, sent: Mappin
 async def _refuse_if_guests_have_control(ask: DaemonClient) -> None:
     """Keep a guest who operates this browser from starting a session with more rights or without the policy."""
     for desk in (await ask(DESKS))["desks"]:
-        if desk.get("display") == display() and desk.get("guests") and CONTROL & {*desk.get("allowed", ())}:
+        if desk.get("display") == display() and any(CONTROL & {*guest["rights"]} for guest in listed_guests(desk)):
             raise CheckFailedError(
                 "a guest can use your keyboard or mouse, and could have sent this form: revoke these permissions first"
             )
@@ -124,7 +124,7 @@ def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> Mapping[str
         "area": sent["area"] or "screen",
         "area_name": sent["area_name"],
         "link": sent["way"] != "invitation",
-        "control": sent["rights"] == "control",
+        "admit": "ask",
         "policy": str(policy_path(home, sent["policy"])) if sent["policy"] else "",
         "invitation": sent["invitation"],
         **{

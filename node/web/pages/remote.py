@@ -3,7 +3,7 @@
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
@@ -13,7 +13,7 @@ from node.home.data_directory import Home
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
-from node.sharing.calls import DESK, DESKS, DeskArguments
+from node.sharing.calls import DESK, DESKS, DeskArguments, DesktopRow, ListedGuestRow
 from node.sharing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, may_be_remote, needs, still_has_scope
@@ -45,7 +45,15 @@ async def render_remote(
     activity = await ask.run_in_thread(_activity, {desk["session"] for desk in desks}, may_start)
     activity |= {"desks": desks, "may_start": may_start, "needs_code": may_be_remote(request)}
     activity |= {"wrong": wrong, "invitation": invitation, "confirmation": confirmation}
-    return page(request, "remote.html", status=409 if wrong else 200, **activity)
+    return page(request, "remote.html", status=409 if wrong else 200, listed_guests=listed_guests, **activity)
+
+
+def listed_guests(desk: DesktopRow) -> list[ListedGuestRow]:
+    """Return a desktop's guest list. A `share` of 0.3.0, which outlives an update, reports only connected guests."""
+    if "guest_list" in desk:
+        return desk["guest_list"]
+    session_wide = {"state": "admitted", "rights": desk.get("allowed", []), "once": desk.get("once", [])}
+    return [cast(ListedGuestRow, {"name": "", **guest, **session_wide}) for guest in desk.get("guests", ())]
 
 
 def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:
@@ -111,6 +119,10 @@ async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
         )
         if sent["do"] == "say":
             arguments["text"] = sent["text"]
+        if sent["level"]:
+            arguments["level"] = sent["level"]
+        if sent["node"] and sent["do"] in {"allow", "deny"}:
+            arguments["only"] = True
         done = await ask(DESK, arguments)
         invitation = done.get("invitation", "")
         if "confirmation" in done:

@@ -17,7 +17,7 @@ from node.sessions.recording.request import RecordRequest
 from node.web.accounts import ROLES, STEP_S, Scope, code_at
 from node.web.pages import jobs
 from tests.node.web.test_app import csrf_of, served, signed_in
-from tests.node.web.test_remote import DESK
+from tests.node.web.test_remote import DESK, LISTED
 
 FORMS = ("/remote/record", "/remote/share", "/remote/connect")
 BUTTONS = ("/remote/recording", "/remote/job", f"/sessions/{'ab' * 32}/export")
@@ -76,12 +76,18 @@ async def test_a_web_ui_with_an_onion_service_requires_a_code_whatever_the_host(
 
 async def test_a_guest_with_the_mouse_cannot_start_sharing_anew(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
-        sent = {"csrf": await signed_in(client, accounts), "rights": "control"}
-        node.shared = [DESK]
-        assert "revoke these permissions first" in (await client.post("/remote/share", data=sent)).text
+        sent = {"csrf": await signed_in(client, accounts)}
+        away = DESK | {"guests": [], "allowed": [], "guest_list": [LISTED | {"state": "away", "rights": ["keyboard"]}]}
+        for node.shared in ([DESK], [away]):
+            assert "revoke these permissions first" in (await client.post("/remote/share", data=sent)).text
         node.shared = [DESK | {"allowed": ["upload"]}]
         assert REACHES_DAEMON in (await client.post("/remote/share", data=sent)).text
         assert "no such policy" in (await client.post("/remote/share", data=sent | {"policy": "../vault"})).text
+
+
+def test_only_a_share_from_the_form_asks_for_admission(tmp_path: Path) -> None:
+    from_form = jobs._arguments(Home(tmp_path), "share", defaultdict(str))
+    assert [job_request(sent).request.admit for sent in (from_form, {"command": "share"})] == ["ask", "auto"]
 
 
 async def test_a_node_without_a_display_explains_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,6 @@
 """The shared desktops page: who may perform which actions, and their effects."""
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
 from pipeline.proofs.rights import RIGHT_NAMES
 from tests.node.web.test_app import bearer, events, served, signed_in
+from tests.node.web.test_request_log import logged
 from tests.system.waiting import PATIENCE_S
 
 GUEST = {"node": "ab" * 32, "since": 1_798_031_258_000, "watches": False, "ms": 321, "signed": 7}
@@ -82,6 +84,36 @@ async def test_operator_controls_sharing_by_forms_and_observer_only_views(tmp_pa
         assert (await client.get(film)).status_code == 403, "who may not play recordings does not see this one either"
         seen = (await client.get("/remote")).text
         assert (seen.count("<form"), "321 ms" in seen, "&lt;i&gt;is off" in seen) == (1, True, True), "to sign out"
+
+
+async def test_the_page_asks_for_admission_and_addresses_one_guest(tmp_path: Path) -> None:
+    states = ("invited", "waiting", "admitted", "away", "ended")
+    listed = {state: LISTED | {"node": f"{number}" * 64, "state": state} for number, state in enumerate(states)}
+    listed["waiting"] |= {"name": "<i>Bob", "code": "939 462"}
+    listed["away"] |= {"rights": ["keyboard", "upload"], "once": ["upload"]}
+    nodes = {state: guest["node"] for state, guest in listed.items()}
+    async with served(tmp_path) as (client, accounts, node):
+        sent = {"csrf": await signed_in(client, accounts), "session": DESK["session"], "node": nodes["waiting"]}
+        node.shared = [DESK | {"guest_list": [*listed.values()], "admit": "ask", "reused": 2}]
+        page = (await client.get("/remote")).text
+        for said in ("Admit “&lt;i&gt;Bob”? Code 939 462", "May use: Keyboard, Upload files (once)", "(2 attempts)"):
+            assert said in re.sub("<.*?>", "", page)
+
+        def addressed(do: str) -> set[str]:
+            return {*re.findall(rf'name="do" value="{do}"><input type="hidden" name="node" value="(\w+)"', page)}
+
+        assert addressed("admit") == addressed("refuse") == {nodes["waiting"]}
+        assert addressed("end") == {*nodes.values()} - {nodes["ended"]}
+        assert addressed("allow") == addressed("deny") == {DESK["asks"][0]["node"], nodes["away"]}
+        for fields in ({"do": "admit", "level": "full"}, {"do": "refuse"}, {"do": "allow", "right": "mouse"}):
+            assert (await client.post("/remote", data=sent | fields)).status_code == 303
+        assert [(one["do"], one.get("level"), one.get("only")) for one in node.asked] == [
+            ("admit", "full", None),
+            ("refuse", None, None),
+            ("allow", None, True),
+        ]
+    entries = {(action, details.get("node"), details.get("level")) for _, action, _, details in logged(tmp_path)}
+    assert {("desk admit", nodes["waiting"], "full"), ("desk refuse", nodes["waiting"], None)} < entries
 
 
 async def test_filtered_events_report_guest_requests_but_not_latency_changes(tmp_path: Path) -> None:

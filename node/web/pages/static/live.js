@@ -53,7 +53,8 @@
   async function countRequests() {
     const answer = await request("/api/v1/desks")
     if (!answer) return
-    waiting = (await answer.json()).desks.reduce((sum, one) => sum + (one.asks || []).length, 0)
+    const questions = ({ asks = [], guest_list = [] }) => [...asks, ...guest_list.filter(guest => guest.state === "waiting")]
+    waiting = (await answer.json()).desks.flatMap(questions).length
     document.title = (waiting ? `(${waiting}) ` : "") + title
     const link = Object.assign(document.createElement("a"), { href: "/remote", textContent: waits.dataset.says })
     if (!waiting || location.pathname === "/remote") waits.replaceChildren()
