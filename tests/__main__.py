@@ -45,7 +45,7 @@ ROOT: Final = Path(__file__).parent.parent
 TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"
 PROGRESS_S: Final = 20
 CORES_MAX: Final = 8
-"""More workers would cost more in imports and memory than they save."""
+"""More workers would cost more in memory than they save."""
 PYTEST: Final = (sys.executable, "-m", "pytest")
 COVERAGE: Final = (sys.executable, "-m", "coverage")
 
@@ -127,25 +127,24 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     run on fewer examples under coverage.
     """
     cores = min(len(os.sched_getaffinity(0)), CORES_MAX)
-    gate = ["-p", "tests.scheduling", f"--gate={directory}"]
+    gate = ["-p", "tests.scheduling", "-p", "tests.workers", f"--gate={directory}"]
     jobs = []
     for tier in {SYSTEM, EXTENDED}.intersection(tiers):
-        jobs.append(Job(tier.name, tier, tier.marks, [*gate, f"-n{2 * cores + 1}", "--no-loadscope-reorder"]))
+        jobs.append(Job(tier.name, tier, tier.marks, [*gate, f"--workers={2 * cores + 1}"]))
     if FEATURE in tiers:
         files = dict.fromkeys(test.partition("::")[0] for test in FEATURE_TESTS)
-        jobs.append(Job("system", FEATURE, FEATURE.marks, [*gate, f"-n{cores + 1}", "--no-loadscope-reorder", *files]))
+        jobs.append(Job("system", FEATURE, FEATURE.marks, [*gate, f"--workers={cores + 1}", *files]))
     if COSTLY in tiers:
-        jobs.append(Job("costly", COSTLY, COSTLY.marks, [*gate, f"-n{cores}", "--no-loadscope-reorder", *COSTLY_FILES]))
+        jobs.append(Job("costly", COSTLY, COSTLY.marks, [*gate, f"--workers={cores}", *COSTLY_FILES]))
     components = {COMPONENT, QUICK}.intersection(tiers)
     for tier in components:
-        workers = [f"-n{2 * cores}", "--no-loadscope-reorder"]
-        jobs.append(Job("component", tier, f"{tier.marks} and not traced", [*gate, *workers]))
+        jobs.append(Job("component", tier, f"{tier.marks} and not traced", [*gate, f"--workers={2 * cores}"]))
         command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
         examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
         jobs.append(Job("coverage", tier, "traced and not long", [*gate, *COVERED], command, examples))
     if UNIT in tiers:
         untraced = " and (not traced or hypothesis or scaled)" if components else ""
-        jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"-n{cores}"]))
+        jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"--workers={cores}"]))
     return jobs
 
 

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from xdist.scheduler import LoadFileScheduling  # type: ignore[import-untyped]
 
 from tests.selection import FAILURES, FILES, TIMES
 
@@ -33,8 +32,6 @@ POLL_S: Final = 0.05
 TURN_S: Final = 15
 """How long a worker may keep its place across files, so that short files do not each wait for an idle window."""
 
-TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
-"""Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 SLOWEST: Final = (
     "tests/node/tor/",
     "tests/node/sharing/test_typing.py",
@@ -139,6 +136,7 @@ class GatedWorker:
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
+        self._parent = os.getpid()
         self._claim = ExitStack()
         self._weight = 0.0
         self._admitted_at = 0.0
@@ -168,7 +166,7 @@ class GatedWorker:
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.failed and "PYTEST_XDIST_WORKER" not in os.environ:  # a worker's reports also reach its controller
+        if report.failed and os.getpid() == self._parent:  # a worker's reports also reach its parent
             with (self._gate.directory / FAILURES).open("a") as failures:
                 failures.write(f"!! FAILED {report.nodeid}\n{_error_lines(report.longreprtext)}")
 
@@ -185,13 +183,6 @@ class GatedWorker:
         self._weight, self._admitted_at = weight, time.monotonic()
 
 
-class FileScheduling(LoadFileScheduling):  # type: ignore[misc]
-    """Gives each worker whole files, and one worker all of TOR_TESTS."""
-
-    def _split_scope(self, nodeid: str) -> str:
-        return "tor" if nodeid.startswith(TOR_TESTS) else super()._split_scope(nodeid)
-
-
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--gate", metavar="DIR", help="directory of the admission gate shared by all workers")
 
@@ -203,7 +194,3 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: rank(item.nodeid))
-
-
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> FileScheduling:
-    return FileScheduling(config, log)

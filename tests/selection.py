@@ -50,7 +50,7 @@ TIMES: Final = "times"
 """The file in a run's directory that lists each finished test file: seconds, CPU seconds, path."""
 
 FILES: Final = "files"
-"""The file in a run's directory in which each worker lists the test files that its job will run."""
+"""The file in a run's directory in which each job lists the test files that it will run."""
 
 FAILURES: Final = "failures"
 """The file in a run's directory that gets a summary of each failure as soon as it happens."""

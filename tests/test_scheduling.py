@@ -1,6 +1,7 @@
 """The admission gate, the division of tests among jobs, and reserved ports and displays."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests import scheduling
-from tests.__main__ import ROOT
+from tests.__main__ import ROOT, Outcome, counts
 from tests.reservations import free_display, free_port, reserve
 from tests.scheduling import SLOWEST, Gate
 from tests.selection import FAILURES, UNTRACED
@@ -91,11 +92,49 @@ def test_another_process_gets_another_display():
     assert int(subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)) != ours
 
 
-@pytest.mark.parametrize("workers", ["-n0", "-n1"])
-def test_each_failure_is_summarised_once(workers, tmp_path):
-    (tmp_path / "test_suite.py").write_text("def test_passes(): pass\ndef test_fails(): raise ValueError('boom')\n")
-    options = ["-p", "tests.scheduling", f"--gate={tmp_path}", workers, f"--rootdir={tmp_path}"]
+def run_suite(folder: Path, workers: int, **files: str) -> "subprocess.CompletedProcess[str]":
+    for name, text in files.items():
+        (folder / f"{name}.py").write_text(text)
+    plugins = ["-p", "tests.scheduling", "-p", "tests.workers", f"--gate={folder}", f"--workers={workers}"]
+    options = ["-q", "-rs", f"--rootdir={folder}", f"--junit-xml={folder / 'report.xml'}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    command = [sys.executable, "-m", "pytest", *options, str(tmp_path / "test_suite.py")]
-    assert subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, check=False).returncode == 1
+    command = [sys.executable, "-m", "pytest", *plugins, *options, str(folder)]
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_each_failure_is_summarised_once(workers, tmp_path):
+    suite = "def test_passes(): pass\ndef test_fails(): raise ValueError('boom')\n"
+    assert run_suite(tmp_path, workers, test_suite=suite).returncode == 1
     assert (tmp_path / FAILURES).read_text() == "!! FAILED test_suite.py::test_fails\n     ValueError: boom\n"
+
+
+NOISY = """
+import atexit, os, pathlib, pytest
+with pathlib.Path(__file__).with_suffix(".imports").open("a") as imports:
+    imports.write("once")
+COLLECTOR = os.getpid()
+
+def test_passes():
+    assert os.getpid() != COLLECTOR
+    atexit.register(pathlib.Path(__file__).with_suffix(".exited").touch)
+def test_fails(): print("output of", __name__); assert False
+def test_is_skipped(): pytest.skip("because it may")
+"""
+
+
+def test_workers_share_one_collection_and_report_each_test_once_with_its_own_output(tmp_path):
+    names = ["test_a", "test_b", "test_c"]
+    done = run_suite(tmp_path, 2, **dict.fromkeys(names, NOISY))
+    assert (done.returncode, counts(tmp_path / "report.xml")) == (1, Outcome(passed=3, failed=3, skipped=3))
+    assert sorted(re.findall(r"Captured stdout call -+\noutput of (\w+)\n(?!output)", done.stdout)) == names
+    assert done.stdout.count("because it may") == 3
+    assert [(tmp_path / f"{name}.imports").read_text() for name in names] == ["once"] * 3
+    assert sorted(path.stem for path in tmp_path.glob("*.exited")) == names
+
+
+def test_tests_that_a_dead_worker_did_not_finish_fail(tmp_path):
+    dying = "import os\ndef test_before(): pass\ndef test_dies(): os._exit(0)\ndef test_after(): pass\n"
+    done = run_suite(tmp_path, 2, test_a=dying, test_b="def test_elsewhere(): pass\n")
+    assert (done.returncode, counts(tmp_path / "report.xml").failed) == (1, 2)
+    assert re.findall(r"FAILED \S+::(\w+)", (tmp_path / FAILURES).read_text()) == ["test_dies", "test_after"]
