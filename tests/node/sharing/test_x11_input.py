@@ -194,9 +194,11 @@ async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_
         owner.keyboard.connection.close()
 
 
-@pytest.mark.usefixtures("no_wait_for_keymap_fetch")
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) -> None:
+async def test_busy_browser_receives_every_character(
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(key_readers, "FETCH_S", 600)
     (page := tmp_path / "page.html").write_text("<textarea rows=20 cols=60></textarea>")
     async with windowed(kind) as window:
         await window.page.show(page)
@@ -208,12 +210,16 @@ async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) 
             TEXTS["de"] + RARE + TEXTS["ru"],
         )
         await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
-        with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))):
+        # A browser that is stopped while it still fetches the new layout would miss the next change of the keymap.
+        await trio.to_thread.run_sync(hands.inject, [["t", "go"]], lambda _right: True)
+        await window.until("document.activeElement.value === 'go'")
+        with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))), monkeypatch.context() as patch:
+            patch.setattr(key_readers, "FETCH_S", 0)
             await trio.to_thread.run_sync(hands.inject, [["t", text + "END"]], lambda _right: True)
             assert hands.keys_are_waiting
             await trio.sleep(1.5)  # long enough for a spare key to be reused too early
         await window.until("document.activeElement.value.endsWith('END')")
-        assert await window.page.run("return document.activeElement.value") == text + "END"
+        assert await window.page.run("return document.activeElement.value") == f"go{text}END"
         hands.close()
         keyboard.connection.close()
 
