@@ -3,17 +3,19 @@
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 from types import CodeType, ModuleType
-from typing import Any
+from typing import Any, cast
 
 from consensus.moved_modules import MOVED, REMOVED_PACKAGES
 
 
-class _AliasFinder(MetaPathFinder, Loader):
-    """Resolves an old module name to the same module object as the current name."""
+class _AliasFinder:
+    """Resolves an old module name to the same module object as the current name.
+
+    It does not inherit from importlib.abc, whose imports would slow down the start of every process.
+    """
 
     def find_spec(
         self,
@@ -27,7 +29,7 @@ class _AliasFinder(MetaPathFinder, Loader):
         if fullname not in MOVED:
             return None
         spec = find_spec(MOVED[fullname])
-        return ModuleSpec(fullname, self, origin=None if spec is None else spec.origin)
+        return ModuleSpec(fullname, cast(Any, self), origin=None if spec is None else spec.origin)
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         module = import_module(MOVED[spec.name])

@@ -45,6 +45,14 @@ class KeyPair:
         return bytes(crypto_sign(message, self.secret)[:crypto_sign_BYTES])
 
 
+@dataclass(frozen=True, slots=True)
+class EraKeys:
+    """A node's keys for one era."""
+
+    signing: KeyPair
+    vrf_secret: bytes
+
+
 def verify(public: bytes, signature: bytes, name: str, network: Network, message: bytes) -> bool:
     """Return whether a signature is valid for a message in a domain. A key or signature of wrong size is invalid."""
     return verify_as_is(public, signature, domain(name, network) + message)

@@ -30,20 +30,12 @@ from consensus.members.admission import Registration, SignedRegistration, regist
 from consensus.params import RULES_1, SERVER_RANK, STATE_EPOCHS, turn_ms
 from consensus.records import pack, unpack
 from consensus.rewards.governed import params_in_force
-from consensus.signing import KeyPair
+from consensus.signing import EraKeys, KeyPair
 
 LISTEN_SLOTS: Final = 1
 """The number of slots after startup in which a node only listens, to detect another process that uses its key."""
 SILENCE: Final = journal_key(bytes(32))
 """The journal key under which the end of a signing suspension is stored. No real key has this value."""
-
-
-@dataclass(frozen=True, slots=True)
-class EraKeys:
-    """A node's keys for one era."""
-
-    signing: KeyPair
-    vrf_secret: bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,13 +20,13 @@ from consensus.blocks.inclusion import Rules, check_report
 from consensus.blocks.state import State, checkpoint_at_epoch, genesis_state
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.machine.signatory import LocalKeys
 from consensus.members.registry import genesis_registry
 from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
 from consensus.params import PER_MILLE, Params
 from consensus.reasons import Acceptance, Reason
-from consensus.signing import KeyPair
+from consensus.signing import EraKeys, KeyPair
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH

@@ -19,13 +19,9 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.backup.create import back_up_and_record
-from node.backup.destinations.repository import SnapshotSeries
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
-from node.backup.restore import OpenedSeries
-from node.backup.restore_test import RestoreTest
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.log import EventLog
@@ -126,6 +122,8 @@ class BackupScheduler:
 
 def main(folder: str, fd: str, work: str) -> int:
     """Run one backup or restore test with the configured settings, and return the exit code."""
+    from node.backup.create import back_up_and_record  # only the child process needs it
+
     forbid_leaks()
     with open(int(fd), "rb") as pipe:
         secrets = open_vault(pipe.read(), None)
@@ -155,6 +153,10 @@ def main(folder: str, fd: str, work: str) -> int:
 
 def _test_restore(source: BackupSource, secrets: Secrets, store: ObjectStore, *, append_only: bool) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
+    from node.backup.destinations.repository import SnapshotSeries
+    from node.backup.restore import OpenedSeries
+    from node.backup.restore_test import RestoreTest
+
     opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
     trial = RestoreTest(source, secrets, opened, store, append_only=append_only)
     drill = trial.run(whole=False, progress=lambda _done, _total: None)

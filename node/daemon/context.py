@@ -2,12 +2,9 @@
 
 import random
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
-
-import trio
 
 from consensus.calendar import Timeline
 from consensus.ids import NodeId
@@ -52,18 +49,6 @@ from pipeline.clock import wall_ms
 Rows = Mapping[tuple[str, Key], bytes]
 SEED_CONTACTS: Final = 4
 """The number of recently connected members that are dialled at start-up, together with the bootstrap nodes."""
-
-
-@dataclass(frozen=True, slots=True)
-class SupervisedTasks:
-    """The nursery in which features start their tasks, and the supervisor that restarts them."""
-
-    nursery: trio.Nursery
-    supervision: TaskSupervisor
-
-    def keep(self, part: str, run: Callable[[], Awaitable[None]]) -> None:
-        """Start a task that is restarted on its own if it fails. `part` names it in the log and in `status`."""
-        self.nursery.start_soon(self.supervision.supervise, part, run)
 
 
 class DaemonContext:

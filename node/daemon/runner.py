@@ -4,7 +4,8 @@ process ── alerts, health monitor
   └─ store and tor ── reopened if either fails, and by `restart` with new settings
        └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
 
-Without a network the daemon is a standalone one, and joining a network is a restart.
+Without a network the daemon is a standalone one, and joining a network is a restart. The network stack, the chain
+and the payouts are imported only then.
 """
 
 import os
@@ -14,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -27,17 +28,14 @@ from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.daemon.context import SupervisedTasks
 from node.daemon.features.search_feature import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.standalone import StandaloneDaemon
-from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
 from node.health.monitor import HealthMonitor
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.joining.founding import FoundingApi
-from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.multiaddrs import encode_multiaddr
@@ -45,7 +43,8 @@ from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
-from node.runtime.supervisor import TaskSupervisor
+from node.runtime.startup import permanent_imports
+from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
@@ -55,6 +54,9 @@ from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, onion_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets
 
+if TYPE_CHECKING:
+    from node.daemon.wiring import Daemon
+
 REFUSED_MAX: Final = 1000
 """The maximum number of peers that are refused because their frames crashed a daemon."""
 GRACE_S: Final = 4
@@ -62,7 +64,7 @@ GRACE_S: Final = 4
 JOIN_POLL_S: Final = 0.5
 """The interval at which a node without a network checks whether it has joined one."""
 
-Announce = Callable[[Daemon | StandaloneDaemon], None]
+Announce = Callable[["Daemon | StandaloneDaemon"], None]
 """Called with the first daemon that is up, and again with the first one that has a network."""
 
 
@@ -179,7 +181,7 @@ class _RestartLoop:
             self._renewed = trio.Event()
             await self._run_daemon(await self._build(replace(opened, secrets=self._secrets), carried))
 
-    async def _run_daemon(self, daemon: Daemon) -> None:
+    async def _run_daemon(self, daemon: "Daemon") -> None:
         try:
             async with trio.open_nursery() as nursery:
                 daemon.host.on_clock_jump = partial(self._on_clock_jump, nursery.cancel_scope)
@@ -195,7 +197,7 @@ class _RestartLoop:
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()
 
-    async def _renew_for_next_books(self, daemon: Daemon) -> None:
+    async def _renew_for_next_books(self, daemon: "Daemon") -> None:
         """Replace the daemon when the network file's next books open, which may be on another TRON chain."""
         assert self._terms is not None, "a node never leaves its network"
         if waiting := stages_of(self._terms)[len(stages_of(daemon.terms)) :]:
@@ -205,7 +207,7 @@ class _RestartLoop:
             self._renewed.set()
 
     async def _serve_until_renewed(
-        self, daemon: Daemon | StandaloneDaemon, now: Callable[[], Millis], nursery: trio.Nursery
+        self, daemon: "Daemon | StandaloneDaemon", now: Callable[[], Millis], nursery: trio.Nursery
     ) -> None:
         """Run backups, offloading and indexing beside a daemon, and cancel its nursery once it must be replaced."""
         self._on_up(daemon)
@@ -234,7 +236,10 @@ class _RestartLoop:
             offloader = ChunkOffloader(settings, self._secrets.identity_seed, opened.store, opened.chunks)
             tasks.keep("chunks", partial(offloader.run, self._log))
 
-    async def _build(self, opened: OpenHome, carried: OpenTransport) -> Daemon:
+    async def _build(self, opened: OpenHome, carried: OpenTransport) -> "Daemon":
+        with permanent_imports():
+            from node.daemon.wiring import build
+            from node.libp2p.swarm import Libp2pSwarm
         assert self._terms is not None, "a node never leaves its network"
         identity = self._secrets.identity
         nodes = {
@@ -249,7 +254,7 @@ class _RestartLoop:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
 
-    def _register_calls(self, daemon: Daemon | StandaloneDaemon) -> None:
+    def _register_calls(self, daemon: "Daemon | StandaloneDaemon") -> None:
         """Register the calls that replace the daemon, and those whose tasks start once it is up."""
         KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
         daemon.control.register(RELOAD_NETWORK, self._reload_network)
@@ -275,7 +280,7 @@ class _RestartLoop:
             self._renewed.set()
         return {}
 
-    def _on_up(self, daemon: Daemon | StandaloneDaemon) -> None:
+    def _on_up(self, daemon: "Daemon | StandaloneDaemon") -> None:
         self._reloader.on_up()
         if type(daemon) not in self._announced:
             self._announce(daemon)
@@ -290,7 +295,7 @@ class _RestartLoop:
         )
 
 
-async def _extend_start_timeout(starting: trio.CancelScope, daemon: Daemon) -> None:
+async def _extend_start_timeout(starting: trio.CancelScope, daemon: "Daemon") -> None:
     """Extend systemd's start timeout while start-up makes progress. Re-executing a lost chain can take hours."""
     with starting:
         await extend(daemon.start_progress)

@@ -16,14 +16,13 @@ from node.backup.calls import BACKUPS
 from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.daemon import status_api
-from node.daemon.context import SupervisedTasks
+from node.daemon import local_status
 from node.daemon.features.local_features import register_local_calls
 from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
 from node.log import EventLog
 from node.network_spec.membership import no_network_error
-from node.runtime.supervisor import TaskSupervisor
+from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions import summaries
 from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.deletions.api import DeletionApi
@@ -51,7 +50,7 @@ class StandaloneStatusApi:
         self,
         opened: OpenHome,
         progress: SessionProgress,
-        web: status_api.ServiceEndpoint | None,
+        web: local_status.ServiceEndpoint | None,
         tor: Tor | None,
         parts: TaskSupervisor,
     ) -> None:
@@ -72,8 +71,8 @@ class StandaloneStatusApi:
             return format_metrics(await self._collect_status(control), load_health_state(self._opened.home))
 
         control.register(STATUS, status)
-        control.register(LEAKS, status_api.list_leaks)
-        control.register(SESSIONS, partial(status_api.list_sessions, self._progress))
+        control.register(LEAKS, local_status.list_leaks)
+        control.register(SESSIONS, partial(local_status.list_sessions, self._progress))
         control.register(ANCHORS, _no_anchors)
         control.add_page("/metrics", metrics)
 
@@ -84,12 +83,12 @@ class StandaloneStatusApi:
             "network": "",
             "network_id": NO_NETWORK.hex(),
             "mode": "standalone",
-            "web": status_api.service_addresses(self._web),
-            "tor": status_api.tor_summary(self._tor),
+            "web": local_status.service_addresses(self._web),
+            "tor": local_status.tor_summary(self._tor),
             **cast(DiskSpace, self._replicas.disk()),
             **tally.to_json(0),  # type: ignore[typeddict-item]  # mypy wants the optional `traffic` after a `**`
             "newest": await self._progress.newest(),
-            "failures": status_api.count_failures(self._parts, [control.serving]),
+            "failures": local_status.count_failures(self._parts, [control.serving]),
             "hour": 0,
             "addresses": [],
             "chain": None,

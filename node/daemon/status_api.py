@@ -3,26 +3,24 @@
 They keep no state of their own, and read the daemon through the `DaemonView` protocol.
 """
 
-import os
-from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, cast
 
 from consensus.calendar import Timeline
-from consensus.ids import Network, NodeId, SessionId
+from consensus.ids import Network, NodeId
 from node.alerts.state import load_health_state
 from node.chain.follower import Chain
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.daemon import local_status
 from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
 from node.exits import UnavailableError, UsageError
-from node.health import calls, check_exposure
+from node.health import calls
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home
 from node.net.host import Host
 from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
-from node.net.serving import ConnectionServer
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
@@ -39,12 +37,9 @@ from node.sessions.calls import (
     ChainSession,
     ChainSessionList,
     ChainSessionsArguments,
-    SessionRows,
-    SessionsArguments,
 )
 from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, anchored_session_json
 from node.sessions.recording.lifecycle import SessionLifecycle
-from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store.chunks.replicas import ReplicaFiles
@@ -52,13 +47,6 @@ from node.tor.interface import Tor
 
 if TYPE_CHECKING:
     from node.chain.jsonrpc.server import RpcServer
-
-
-class ServiceEndpoint(Protocol):
-    """The local address and onion address of a service."""
-
-    address: str | None
-    onion: str | None
 
 
 class DaemonView(Protocol):
@@ -87,7 +75,7 @@ class DaemonView(Protocol):
     parts: TaskSupervisor
 
     @property
-    def web(self) -> ServiceEndpoint | None:
+    def web(self) -> local_status.ServiceEndpoint | None:
         """The web UI, if it is enabled."""
 
     def expected_traffic(self, stored: int) -> tuple[int, int]:
@@ -103,9 +91,9 @@ class StatusApi:
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.STATUS, self._status)
-        control.register(calls.LEAKS, list_leaks)
+        control.register(calls.LEAKS, local_status.list_leaks)
         control.register(EXPLAIN, self._explain)
-        control.register(SESSIONS, partial(list_sessions, self._daemon.sessions.listing))
+        control.register(SESSIONS, partial(local_status.list_sessions, self._daemon.sessions.listing))
         control.register(ANCHORS, self._anchors)
         control.register(CHAIN_SESSIONS, self._chain_sessions)
         control.add_page("/metrics", partial(self._metrics, Home(control.home)))
@@ -130,9 +118,9 @@ class StatusApi:
             else chain_status(agreement.participant, daemon.calendar, daemon.host.clock.now(), daemon.peer.clocks),
             "account": _account(daemon.chain),
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
-            "rpc": service_addresses(daemon.rpc),
-            "web": service_addresses(daemon.web),
-            "tor": tor_summary(daemon.tor),
+            "rpc": local_status.service_addresses(daemon.rpc),
+            "web": local_status.service_addresses(daemon.web),
+            "tor": local_status.tor_summary(daemon.tor),
             "peers": [node.hex() for node in daemon.peer.connected],
             "bytes_in": sum(received for received, _ in traffic.values()),
             "bytes_out": sum(sent for _, sent in traffic.values()),
@@ -155,7 +143,7 @@ class StatusApi:
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,
-            "failures": count_failures(
+            "failures": local_status.count_failures(
                 daemon.parts, [server.serving for server in (daemon.control, daemon.rpc) if server is not None]
             ),
             "identity_twice": daemon.presence.has_twin or (agreement is not None and agreement.participant.is_doubled),
@@ -209,36 +197,6 @@ class StatusApi:
         return {"sessions": rows, "height": height}
 
 
-async def list_leaks(_request: Request[NoFields]) -> calls.LeakList:
-    """Return the sockets of this process and its children that bypass tor."""
-    findings = check_exposure.leaks(os.getpid())
-    return {"findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]}
-
-
-async def list_sessions(progress: SessionProgress, request: Request[SessionsArguments]) -> SessionRows:
-    """Return all sessions, or the newest `limit` sessions that precede `before`."""
-    before = request.args.get("before")
-    limit = request.args.get("limit")
-    if limit is not None and limit < 1:
-        raise UsageError("the argument limit must be an integer of at least 1")
-    try:
-        session = None if before is None else SessionId(bytes.fromhex(before))
-        return {"sessions": await progress.rows(session, limit)}
-    except (KeyError, ValueError):
-        raise UsageError("no such session: set before to the ID of the last session you received") from None
-
-
-def service_addresses(served: ServiceEndpoint | None) -> calls.ServiceAddresses | None:
-    """Return the addresses of a service, or None if it is disabled."""
-    return None if served is None else {"address": served.address, "onion": served.onion}
-
-
-def count_failures(parts: TaskSupervisor, servers: Iterable[ConnectionServer]) -> dict[str, int]:
-    """Count the unexpected errors since the process started, by component."""
-    requests = sum(server.failures for server in servers)
-    return {**parts.failures, **({"requests": requests} if requests else {})}
-
-
 def _traffic(daemon: DaemonView) -> calls.TrafficStatus:
     used = daemon.traffic.poll()
     return {
@@ -284,17 +242,3 @@ def _account(chain: Chain | None) -> calls.OwnBalances | None:
     if chain is None or chain.balance is None:
         return None
     return {"address": chain.balance.address.hex(), "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}
-
-
-def tor_summary(tor: Tor | None) -> calls.TorSummary | None:
-    """Return the state of the daemon's tor, or None if it has none."""
-    if tor is None:
-        return None
-    now = tor.status()
-    return {
-        "state": now.state.value,
-        "reason": now.reason,
-        "progress": now.progress,
-        "version": now.version,
-        "onions": len(now.onions),
-    }

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Protocol
 import trio
 
 from node.daemon import host_events
-from node.daemon.context import DaemonContext, Rows, SupervisedTasks
+from node.daemon.context import DaemonContext, Rows
 from node.daemon.features.chain_features import AnchoringFeature, ChainFeature, RpcFeature
 from node.daemon.features.contacts_feature import ContactsFeature
 from node.daemon.features.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
@@ -33,7 +33,7 @@ from node.net.swarm import Swarm
 from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.payouts.stages.stage_change import apply_stages
-from node.runtime.supervisor import TaskSupervisor
+from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.open_home import OpenHome
 from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion

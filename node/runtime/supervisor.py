@@ -9,6 +9,7 @@ the error, that peer is refused from then on. Recorders are separate processes a
 
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -68,3 +69,15 @@ class TaskSupervisor:
         reason = str(first) if isinstance(first, NoSpaceError) else explain(error, (self._home,))[0]
         fields = {"part": part, "error": repr(first), "where": error_location(error), "reason": reason}
         self._log.error("part.failed", **fields, next="restarting")
+
+
+@dataclass(frozen=True, slots=True)
+class SupervisedTasks:
+    """The nursery in which features start their tasks, and the supervisor that restarts them."""
+
+    nursery: trio.Nursery
+    supervision: TaskSupervisor
+
+    def keep(self, part: str, run: Callable[[], Awaitable[None]]) -> None:
+        """Start a task that is restarted on its own if it fails. `part` names it in the log and in `status`."""
+        self.nursery.start_soon(self.supervision.supervise, part, run)

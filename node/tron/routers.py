@@ -152,10 +152,11 @@ def _types(spelled: str) -> list[str]:
     return [argument for argument in spelled.partition("(")[2].rstrip(")").split(",") if argument]
 
 
-PAUSE: Final = selector("pause()")
+# Selectors without arguments are written out, because computing one would load the Keccak library on import.
+PAUSE: Final = bytes.fromhex("8456cb59")
 """The call data that pauses a router. Only its pauser may send it."""
-UNPAUSE: Final = selector("unpause()")
-CANCEL_CHANGE: Final = selector("cancelChange()")
+UNPAUSE: Final = bytes.fromhex("3f4ba83a")
+CANCEL_CHANGE: Final = bytes.fromhex("d847ea62")
 PROPOSE_CHANGE: Final = f"proposeChange({','.join(SETTINGS_TYPES)})"
 APPLY_CHANGE: Final = f"applyChange({','.join(SETTINGS_TYPES)})"
 """The signatures of the calls that take `RouterSettings.words`. The treasury sends them to the plain router."""

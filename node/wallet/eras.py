@@ -27,9 +27,8 @@ from nacl.exceptions import CryptoError
 
 from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
-from consensus.machine.signatory import EraKeys
 from consensus.records import pack, unpack
-from consensus.signing import KeyPair, domain
+from consensus.signing import EraKeys, KeyPair, domain
 from node.exits import UnavailableError, reason
 from node.wallet.vault import DrawnKeys, EraSecrets
 from pipeline import durable

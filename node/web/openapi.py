@@ -1,10 +1,11 @@
 """Converts the types of call declarations to the pydantic models from which FastAPI builds the OpenAPI document."""
 
+from dataclasses import dataclass
 from functools import cache
 from types import GenericAlias
-from typing import Any, Final, get_args, get_origin, is_typeddict
+from typing import Annotated, Any, Final, get_args, get_origin, is_typeddict
 
-from pydantic import BaseModel, ConfigDict, Field, create_model
+from pydantic import BaseModel, ConfigDict, Field, GetJsonSchemaHandler, TypeAdapter, create_model
 
 from node.control.declaration import DaemonCall
 from node.control.schema import fields_of, non_null, split_metadata
@@ -48,9 +49,27 @@ def arguments_model(call: DaemonCall[Any, Any]) -> type[BaseModel]:
     return create_model(f"{call.name}_arguments", __config__=ConfigDict(extra="forbid"), **fields)
 
 
+def result_model(record: Any) -> Any:
+    """Return the type that documents a result. It is never applied to a response.
+
+    Its models are slow to build, so they are built only for the OpenAPI document.
+    """
+    return Annotated[Any, _ResultSchema(record)]
+
+
+@dataclass(frozen=True)
+class _ResultSchema:
+    record: Any
+
+    def __get_pydantic_json_schema__(self, _schema: object, handler: GetJsonSchemaHandler) -> dict[str, Any]:
+        # pydantic would inline a model that is returned directly. As the item of a list it is a named component.
+        listed: Any = GenericAlias(list, _record_model(self.record))
+        reference: dict[str, Any] = handler(TypeAdapter(listed).core_schema)["items"]
+        return reference
+
+
 @cache
-def result_model(record: Any) -> type[BaseModel]:
-    """Return the model that documents a result type. It is never applied to a response."""
+def _record_model(record: Any) -> type[BaseModel]:
     fields: dict[str, Any] = {}
     for field in fields_of(record):
         default = ... if field.required else None
@@ -64,7 +83,7 @@ def _model_type(annotation: Any) -> Any:
     if (member := non_null(kind)) is not None:
         return _model_type(member) | None
     if is_typeddict(kind):
-        return result_model(kind)
+        return _record_model(kind)
     if (container := get_origin(kind)) is not None:
         return GenericAlias(container, tuple(_model_type(item) for item in get_args(kind)))
     return kind

@@ -32,11 +32,11 @@ from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, checkpoint_at_epoch
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.machine.signatory import LocalKeys
 from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
 from consensus.params import DEVNET, Params
-from consensus.signing import KeyPair, verify_as_is
+from consensus.signing import EraKeys, KeyPair, verify_as_is
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key
 
 BEGAN: Final = Millis(1_000_000)

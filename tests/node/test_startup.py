@@ -1,10 +1,11 @@
-"""Imports at start-up are exempt from garbage collection, and nothing else changes for the collector or dataclasses."""
+"""What each process imports at start-up, and that nothing else changes for the garbage collector or dataclasses."""
 
 import copy
 import dataclasses
 import gc
 import inspect
 import pprint
+import subprocess
 import sys
 from types import ModuleType
 
@@ -66,3 +67,21 @@ def test_dataclasses_defined_at_start_up_behave_like_all_others():
     assert behaviour(point, named) == behaviour(*define_points())
     assert inspect.isfunction(vars(point)["__init__"]), "a method that was used has no overhead"
     assert inspect.isfunction(vars(define_points()[0])["__eq__"]), "the block leaves nothing behind"
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(
+    ("program", "unused"),
+    [
+        (
+            "node.commands.operation.run",
+            "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restore consensus.machine.signatory",
+        ),
+        ("node.web.__main__", "Crypto pycrdt rlp"),
+        ("node.tron.worker", "Crypto cryptography importlib.abc"),
+    ],
+)
+def test_a_process_starts_without_the_code_that_it_may_never_use(program, unused):
+    probe = f"import sys, {program}; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", probe], text=True).split()
+    assert not {*unused.split()} & {*loaded}

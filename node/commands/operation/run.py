@@ -2,6 +2,7 @@
 
 import argparse
 from functools import partial
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -10,7 +11,6 @@ from node.commands.options import CommandParser
 from node.console import Console
 from node.daemon.runner import run_node
 from node.daemon.standalone import StandaloneDaemon
-from node.daemon.wiring import Daemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import check_onion_services
@@ -23,6 +23,9 @@ from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts
 from pipeline.session import cause
 from pipeline.stores import NoSpaceError
+
+if TYPE_CHECKING:
+    from node.daemon.wiring import Daemon
 
 
 def define_run(parser: CommandParser) -> None:
@@ -77,7 +80,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _announce(daemon: Daemon | StandaloneDaemon, console: Console) -> None:
+def _announce(daemon: "Daemon | StandaloneDaemon", console: Console) -> None:
     event: dict[str, object] = {"node": daemon.me, "network": None, "addresses": []}
     if isinstance(daemon, StandaloneDaemon):
         console.say(f"Node {daemon.me.hex()} runs standalone, because it has no network yet. Ctrl-C stops it.")

@@ -12,12 +12,13 @@ from node.chain.pool_api import PoolApi
 from node.chain.registration_pow import RegistrationProver
 from node.chain.voting.governance_api import GovernanceApi
 from node.daemon.chain_retention import ChainRetention
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.daemon.voter_api import VoterApi
 from node.net.endpoints import parse_endpoint
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService

@@ -5,12 +5,13 @@ from typing import Final
 
 import trio
 
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.exits import CommandError, reason
 from node.joining.welcome import MEMBERS_MAX, PROTOCOL, Welcome, serve_welcome
 from node.net.contacts import MemberContact, read_contacts, with_directory, with_invited, write_contacts
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.membership import load
+from node.runtime.supervisor import SupervisedTasks
 
 INTERVAL_MS: Final = 5_000
 

@@ -1,7 +1,8 @@
 """The wiring of the features that connect the node: its peer, its directory entry, and tunnels to shared desktops."""
 
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
+from node.runtime.supervisor import SupervisedTasks
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.rendezvous import Rendezvous

@@ -10,7 +10,7 @@ from consensus.ids import Address, NodeId
 from node.chain.voting.governance import signers_of
 from node.control.client import ask
 from node.control.declaration import DaemonCall
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.network_spec.payout_config import Payouts
@@ -35,6 +35,7 @@ from node.payouts.stages.stage_api import StageApi
 from node.payouts.stages.stage_plans import StageTools
 from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
+from node.runtime.supervisor import SupervisedTasks
 from node.transport_setup import tron_of
 from node.tron.outbox import POLL_S as TRON_LOOK_S
 from node.tron.outbox import TronOutbox

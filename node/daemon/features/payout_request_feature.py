@@ -1,11 +1,12 @@
 """The wiring of recipients' payout addresses and fee shares. It needs the chain, but no TRON node."""
 
 from node.chain.follower import Chain
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.network_spec.network_file import payouts_of
 from node.payouts.address_requests.request_api import RequestApi
 from node.payouts.address_requests.requests import RequestBook
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
 
 

@@ -5,8 +5,8 @@ from functools import partial
 import trio
 
 from node.control.server import ControlServer
-from node.daemon.context import SupervisedTasks
 from node.log import EventLog
+from node.runtime.supervisor import SupervisedTasks
 from node.search.api import SearchApi
 from node.search.scheduler import IndexingScheduler
 from node.sessions.index.annotations import Annotations

@@ -1,7 +1,8 @@
 """The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
 
-from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.context import DaemonContext
 from node.daemon.features.local_features import register_local_calls
+from node.runtime.supervisor import SupervisedTasks
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention

@@ -4,19 +4,21 @@ They finish interrupted deletions, release replicas, and apply other devices' de
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from consensus.ids import Digest
 from node.log import EventLog
-from node.net.host import Host
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING
 from node.sessions.deletions.retention import Retention
-from node.sessions.replicas.replication import Replication
 from node.store import Delete
+
+if TYPE_CHECKING:  # a standalone node applies retention without them
+    from node.net.host import Host
+    from node.sessions.replicas.replication import Replication
 
 POLL_S: Final = 60.0
 RETENTION_S: Final = 3600.0
@@ -26,7 +28,7 @@ class DeletionWorker:
     """The background worker that carries out the deletions of one data directory."""
 
     def __init__(
-        self, host: Host, deletions: SessionDeleter, replication: Replication, retention: Retention, log: EventLog
+        self, host: "Host", deletions: SessionDeleter, replication: "Replication", retention: Retention, log: EventLog
     ) -> None:
         self._host = host
         self._deletions = deletions

@@ -20,7 +20,6 @@ from consensus.ids import Digest, SessionId
 from node.exits import UnavailableError
 from node.sessions.calls import OrphanSummary
 from node.sessions.deletions.queries import UNKNOWN
-from node.sessions.index import metadata_archive
 from node.store import CommitConflictError, Delete, Put, Store
 from node.store.chunks.files import ChunkFiles
 from node.wallet.vault import Secrets
@@ -96,9 +95,9 @@ async def import_metadata_archives(
         opened = await trio.to_thread.run_sync(_decrypt_archive, files, orphan, secrets, near) if near else None
         if opened is None:
             continue
-        session, read = opened
+        session, rows = opened
         try:
-            await store.commit([*metadata_archive.rows(read, session), Put("files", (orphan.file,), b"")])
+            await store.commit([*rows, Put("files", (orphan.file,), b"")])
         except CommitConflictError:
             continue  # an older archive of a session that is restored already
         del lost[session]
@@ -108,8 +107,10 @@ async def import_metadata_archives(
 
 def _decrypt_archive(
     files: ChunkFiles, orphan: OrphanFile, secrets: Secrets, sessions: Iterable[SessionId]
-) -> tuple[SessionId, metadata_archive.Dossier] | None:
-    """Decrypt a file as the metadata archive of one of these sessions, and return the session and the archive."""
+) -> tuple[SessionId, list[Put]] | None:
+    """Decrypt a file as the metadata archive of one of these sessions, and return the session and its rows."""
+    from node.sessions.index import metadata_archive  # it loads the replication protocol, and orphans are rare
+
     if orphan.size > metadata_archive.BYTES_MAX:
         return None
     try:
@@ -119,9 +120,10 @@ def _decrypt_archive(
     for session in sessions:
         for generation in reversed(range(len(secrets.masters))):
             try:
-                return session, metadata_archive.unseal(data, session, secrets.session_secret(generation, session))
+                archive = metadata_archive.unseal(data, session, secrets.session_secret(generation, session))
             except (MalformedError, UnavailableError):
                 continue
+            return session, metadata_archive.rows(archive, session)
     return None
 
 

@@ -3,20 +3,22 @@
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import pytest
 import trio
+from fastapi import FastAPI
 
 from node.call_catalog import BY_FEATURE, CALLS
 from node.control.client import DaemonStartingError, ask
-from node.control.schema import check_arguments, mismatches
+from node.control.schema import check_arguments, fields_of, mismatches
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.sessions.calls import KEEP_HEAD, SESSIONS, KeepArguments, SessionsArguments
 from node.sessions.open_home import open_store
 from node.store import Put
+from node.web import openapi
 from node.web.accounts import Scope
 from tests.node.web.test_app import bearer, served
 
@@ -185,3 +187,15 @@ async def test_the_proof_of_an_unknown_session_is_not_found_unless_the_store_is_
             await store.commit([Put("sessions", (b"\xab" * 32,), b"")])
         assert await status("ffff0000") == 404
         assert await status("zz") == 400
+
+
+def test_a_result_is_described_only_for_the_openapi_document(monkeypatch):
+    class Result(TypedDict):
+        count: int
+
+    built = []
+    monkeypatch.setattr(openapi, "fields_of", lambda record: built.append(record) or fields_of(record))
+    app = FastAPI()
+    app.add_api_route("/", lambda: None, responses={200: {"model": openapi.result_model(Result)}})
+    assert not built
+    assert app.openapi()["components"]["schemas"]["Result"]["required"] == ["count"]

@@ -23,7 +23,7 @@ from consensus.ids import NO_NETWORK, Address, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.pool_messages import POOL_MESSAGE_BYTES_MAX, Standby, write_pool_message
 from consensus.machine.pool_terms import new_terms
-from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.machine.signatory import LocalKeys
 from consensus.members.admission import pool_id
 from consensus.members.registry import genesis_registry
 from consensus.members.report import sign_statement, statement_signable, witnesses
@@ -31,7 +31,7 @@ from consensus.members.tally import Work
 from consensus.params import DEVNET
 from consensus.records import pack
 from consensus.replicas.deposits import Deposit
-from consensus.signing import KeyPair
+from consensus.signing import EraKeys, KeyPair
 from node.overlay import wire
 from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.consensus.witness_frames import (

@@ -75,4 +75,5 @@ def test_recovered_records_are_reported_although_retention_fails(home, words, mo
 def test_the_command_loads_no_code_that_a_plain_recording_does_not_use():
     program = "import sys, node.commands.desktop.record; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True).stdout.split()
-    assert not {"pycrdt", "jeepney", "node.tor", "node.sharing", "node.sessions.timestamps.stamper"} & {*loaded}
+    unused = {"pycrdt", "jeepney", "node.tor", "node.overlay", "node.sharing", "node.sessions.timestamps.stamper"}
+    assert not unused & {*loaded}
