@@ -88,9 +88,9 @@ async def _share(root: Path, owner: Path, guest: Guest, console: Console) -> Non
         (root / LETTER).write_text("Type here once the owner has granted you the keyboard.\n\n")
         terminal += ["-e", "nano", "--ignorercfiles", "+3", str(root / LETTER)]
         async with child(terminal), trio.open_nursery() as nursery:
-            sharing = await trio.lowlevel.open_process(
-                _command_line(owner, "share", "--display", screen), stdout=subprocess.PIPE
-            )
+            admit = "ask" if console.is_interactive else "auto"  # `share` cannot tell, because it prints to a pipe
+            command = _command_line(owner, "share", "--display", screen, "--admit", admit)
+            sharing = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)
             nursery.start_soon(_end, sharing, nursery.cancel_scope)
             link = ""
             async for line in _lines(sharing):
