@@ -213,7 +213,9 @@ class Guest:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending
             while self._outgoing:
                 message = self._outgoing.popleft()
-                ended |= message.kind is SharingMessageKind.NO
+                if message.kind is SharingMessageKind.NO:  # a released `connect` may read nothing after it
+                    ended = True
+                    out += self._statements(ends=True)
                 out += message.pack()
                 if message.kind is SharingMessageKind.CHAT and self.deliveries:
                     self.deliveries.add_item(trio.current_time(), tagged_box(CHAT_TAG, message.content))

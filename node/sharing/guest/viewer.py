@@ -12,6 +12,7 @@ import secrets
 import webbrowser
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Final, NotRequired, Protocol, TypedDict
 
 import trio
@@ -27,6 +28,7 @@ from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.guest.guest_files import FILES, GuestFiles
+from node.sharing.guest.receipt_signer import COUNTERSIGN_S, ReceiptSigner
 from node.sharing.guest.visit_file import NO_STATEMENTS, VisitFile
 from node.sharing.invitation import Invitation
 from node.sharing.policies.policy import describe_policy
@@ -38,15 +40,13 @@ from node.sharing.protocol import (
     SharingMessageReader,
 )
 from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
-from node.sharing.view_receipts import ReceiptBudget, ShownFrames, receipt_fields
+from node.sharing.view_receipts import ReceiptBudget
 from node.sharing.viewer_file import send_viewer
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.policy import verify_policy
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
 CONNECTIONS_MAX: Final = 32
-RECEIPT_S: Final = 5.0
-"""Interval at which the guest's node signs a view receipt."""
 TRY_AGAIN: Final = 1013
 REASON_BYTES_MAX: Final = 123
 """The maximum length of a WebSocket close reason."""
@@ -57,8 +57,6 @@ FROM_PAGE: Final = frozenset(
 DECLINED: Final = (
     "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
 )
-ONLY_RECEIVED: Final = b"\1"
-"""The suffix of a SHOWN message from a page that cannot know whether the frame was displayed."""
 REPLACED: Final = 4000
 """The WebSocket close code for a page whose visit has moved to another tab."""
 NOTICE: Final = "The session is recorded. When you open it, your node signs that you were informed of this."
@@ -146,7 +144,6 @@ class Visit:
         """The verification code, for a visit through a link."""
         self.file = file
         """Where the signed frames are saved, if anywhere."""
-        self._claim = ReceiptClaim.SHOWN
         self._newest = trio.CancelScope()
         self._one_page = trio.Lock()
         self._agreed_policy = ""
@@ -257,7 +254,7 @@ class Visit:
         return scope.cancelled_caught
 
     async def _from_page(
-        self, data: bytes, page: Page, desktop: trio.abc.Stream, run: ShownFrames
+        self, data: bytes, page: Page, desktop: trio.abc.Stream, signer: ReceiptSigner
     ) -> SeenFrames | None:
         """Handle a message from the viewer. If it ends a sequence of displayed frames, return them for signing."""
         kind = data[0]
@@ -271,57 +268,56 @@ class Visit:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, content))
         elif kind == SharingMessageKind.SHOWN:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
-            if content[4:] == ONLY_RECEIVED:
-                self._claim = ReceiptClaim.RECEIVED  # the weaker claim, so it is also true of the frames before
-            elif content[4:]:
-                return run.end()
-            return run.record_shown(int.from_bytes(content[:4], "big"))
+            return signer.note_shown(content)
         elif kind in FROM_PAGE:
+            if kind == SharingMessageKind.OPTIONS and b"delivery" in content:
+                signer.expect_statements()
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind(kind), content))
         return None
 
     async def _relay(self, page: Page) -> None:
         async with self.open_stream() as desktop, bare_nursery() as nursery:
-            self._claim = ReceiptClaim.SHOWN
             self._is_waiting = self._has_expired = self._has_sent_name = False
-            run = ShownFrames(self._invitation.session)
+            send = partial(self._send_to_desktop, desktop)
+            signer = ReceiptSigner(self._invitation.session, self.sign_receipt, send)
+            if self.file:
+                signer.expect_statements()
+
+            async def finish() -> None:
+                await signer.finish()
+                nursery.cancel_scope.cancel()
 
             async def up() -> None:
                 with suppress(trio.BrokenResourceError, ConnectionClosed):
                     while True:
                         data = await page.get_message()
                         ended = (
-                            await self._from_page(data, page, desktop, run)
+                            await self._from_page(data, page, desktop, signer)
                             if isinstance(data, bytes) and data
                             else None
                         )
                         if ended and self._receipts.spend(trio.current_time()):
-                            nursery.start_soon(self._sign, ended, desktop)
-                if ended := run.end():
-                    await self._sign(ended, desktop)
-                nursery.cancel_scope.cancel()
-
-            async def sign() -> None:
-                while True:
-                    await trio.sleep(RECEIPT_S)
-                    if ended := run.end():
-                        await self._sign(ended, desktop)
+                            nursery.start_soon(signer.send, ended)
+                await finish()
 
             nursery.start_soon(up)
-            nursery.start_soon(sign)
+            nursery.start_soon(signer.run)
             with suppress(trio.BrokenResourceError):
                 await self._send_to_desktop(
                     desktop, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
                 )
                 async for message in SharingMessageReader(desktop.receive_some, PIECE_BYTES_MAX):
                     if message.kind is SharingMessageKind.FRAME:
-                        run.record_received(int.from_bytes(message.content[:4], "big"), message.content[4:])
+                        signer.note_frame(message.content)
                     if message.kind is SharingMessageKind.AGAIN:
                         nursery.start_soon(self._accept_reconnect_offer, page)
                     else:
-                        await self._from_desktop(message, page, desktop)
-                    if message.kind is SharingMessageKind.NO and (ended := run.end()):
-                        await self._sign(ended, desktop)
+                        with suppress(ConnectionClosed):  # `up` finishes the connection
+                            await self._from_desktop(message, page, desktop)
+                    if message.kind is SharingMessageKind.DELIVERY:  # last, because it can end the connection
+                        signer.note_statement(message.content)
+                    if message.kind is SharingMessageKind.NO:
+                        nursery.start_soon(finish)
             nursery.cancel_scope.cancel()
 
     async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.abc.Stream) -> None:
@@ -425,8 +421,14 @@ class Visit:
     async def _leave(self, why: str, page: Page) -> None:
         """End the visit permanently."""
         self.refusal = why
-        await page.send_message(bytes((SharingMessageKind.NO,)) + json.dumps(why).encode())
         self.ended.set()
+        await page.send_message(bytes((SharingMessageKind.NO,)) + json.dumps(why).encode())
+
+    async def wait_until_closed(self) -> None:
+        """Wait until the connection of a visit that has ended has exchanged its last signatures."""
+        with trio.move_on_after(COUNTERSIGN_S):
+            async with self._one_page:
+                pass
 
     async def _send_to_page(self, kind: bytes, status: Mapping[str, object]) -> None:
         """Send a file transfer's status to the current page."""
@@ -437,14 +439,6 @@ class Visit:
     async def _send_to_desktop(self, desktop: trio.abc.Stream, message: SharingMessage) -> None:
         async with self._sending:
             await desktop.send_all(message.pack())
-
-    async def _sign(self, seen: SeenFrames, desktop: trio.abc.Stream) -> None:
-        """Sign a receipt for frames that the viewer displayed, and send it to the desktop."""
-        claim = self._claim
-        fields = receipt_fields(seen, await self.sign_receipt(seen, claim)) | {"claim": claim.name.lower()}
-        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(fields).encode())
-        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            await self._send_to_desktop(desktop, receipt)
 
     async def _call_daemon(self, call: DaemonCall[Arguments, Result], args: Arguments) -> Result:
         return await trio.to_thread.run_sync(lambda: self._ask(call, args, None), abandon_on_cancel=True)
@@ -466,6 +460,7 @@ async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:
         nursery.start_soon(ending)
         await one.ended.wait()
         await trio.sleep(0.5)  # let the page show the reason
+        await one.wait_until_closed()
         nursery.cancel_scope.cancel()
     if one.refusal:
         raise CheckFailedError(one.refusal)
