@@ -45,6 +45,15 @@ export function onSubmit(id: string, listener: () => void): void {
   })
 }
 
+const DOWNLOAD_MS = 600_000
+
+/** Hand a file to the browser's downloads. */
+export function saveFile(name: string, content: Blob): void {
+  const link = create("a", { href: URL.createObjectURL(content), download: name })
+  link.click()
+  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_MS)
+}
+
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 export const canvas = element("screen", HTMLCanvasElement)

@@ -10,6 +10,7 @@ import { setUpDiagnostics } from "./diagnostics.ts"
 import { messageOf, setVisible } from "./dom.ts"
 import { setUpChoosing } from "./files/choosing.ts"
 import { setUpDownloads } from "./files/downloads.ts"
+import { setUpResuming } from "./files/resuming.ts"
 import { setUpUploads } from "./files/uploads.ts"
 import { setUpActions } from "./input/actions.ts"
 import { setUpFocus } from "./input/focus.ts"
@@ -44,7 +45,7 @@ const PARTS = [
   ...[setUpNotices, setUpConsent, setUpRights, setUpEvidence, setUpLeaving, setUpDiagnostics],
   ...[setUpStaleness, setUpView, setUpPlayback, setUpResize, setUpSound],
   ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer, setUpPointing],
-  ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpUploads, setUpChoosing, setUpDownloads],
+  ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpResuming, setUpUploads, setUpChoosing, setUpDownloads],
   ...[setUpPanels, setUpSpecialKeys, setUpChat, setUpSession],
 ]
 

@@ -1,6 +1,7 @@
 // Sends the guest's clipboard to the desktop: text, an image or files.
-import { utf8 } from "../bytes.ts"
+import { formatSize, utf8 } from "../bytes.ts"
 import { element, keyboardField, onClick } from "../dom.ts"
+import type { Progress } from "../files/transfer-row.ts"
 import { uploadFiles } from "../files/uploads.ts"
 import { act } from "../input/actions.ts"
 import { sendInput } from "../input/staleness.ts"
@@ -9,6 +10,11 @@ import { may } from "../visit/state.ts"
 import { askToPaste, fingerprint, followsMiddleClick, pastesDesktop, preferDesktop, sinceCopy } from "./source.ts"
 
 const TEXT_BYTES_MAX = 200_000
+const IMAGE_PROGRESS: Progress = {
+  showProgress: (at, size) => showHint(`pasting the image: ${formatSize(at)} of ${formatSize(size)}`),
+  showLost: () => {}, // the status line already says so
+  finish: (result, hasFailed) => showHint(hasFailed ? `the image was not pasted: ${result}` : "pasted the image"),
+}
 
 /** The guest's clipboard at the last paste. */
 let lastSeen: string | null = null
@@ -66,7 +72,8 @@ function sendText(text: string): boolean {
 function pasteFiles(files: File[], pressPaste: () => void): void {
   // Browsers give this name to a copied image.
   if (files.length === 1 && files[0]?.type === "image/png" && files[0].name === "image.png") {
-    uploadFiles(files, { right: "paste", fields: () => ({ as: "image/png" }), onUploaded: pressPaste })
+    const fields = () => ({ as: "image/png" })
+    uploadFiles(files, { right: "paste", progress: IMAGE_PROGRESS, fields, onUploaded: pressPaste })
     return
   }
   // The last upload names the others, so that all of them are put on the remote clipboard.

@@ -5,6 +5,7 @@ import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { may, on } from "../visit/state.ts"
+import { PageDownload } from "./page-download.ts"
 import { TransferRow, type TransferStatus } from "./transfer-row.ts"
 import { isUpload } from "./uploads.ts"
 
@@ -16,13 +17,31 @@ interface ListedFile {
   more?: number
 }
 
-const running = new Map<string, TransferRow>()
+/** A larger file is left to the browser, which writes it straight to the disk. */
+const IN_PAGE_BYTES_MAX = 500_000_000
+/** The progress of the browser's download is reported several times a second. */
+const SILENCE_MS = 30_000
+const NO_NEWS = "progress is no longer reported: see your browser's list of downloads"
+
+const inBrowser = new Map<string, { row: TransferRow; silence: number }>()
+const inPage = new Map<string, PageDownload>()
+/** The files whose last download the page made itself. */
+const wasInPage = new Set<string>()
+/** The page downloads one file at a time, which leaves the desktop room for an upload. */
+let queue = Promise.resolve()
 let listed: ListedFile[] = []
 
 function rowsOf({ name, size, folder, more }: ListedFile): HTMLElement[] {
   const link = create("a", { href: currentRoute().filesUrl + encodeURIComponent(name), download: name }, name)
   // For another origin a browser ignores `download`, and the navigation would close the WebSocket.
   if (location.protocol === "file:") link.target = "_blank"
+  link.onclick = (event) => {
+    wasInPage.delete(name)
+    if (currentRoute().isLocal || size > IN_PAGE_BYTES_MAX) return
+    event.preventDefault()
+    wasInPage.add(name)
+    downloadInPage(name)
+  }
   const row = create(
     "li",
     {},
@@ -37,18 +56,37 @@ function showList(): void {
   byId("kept").replaceChildren(...listed.flatMap(rowsOf))
 }
 
-function onStatus({ id, at, size, name, error }: TransferStatus): void {
+function downloadInPage(name: string): void {
+  if (inPage.get(name)?.isCancelled === false) return
+  const download = new PageDownload(name)
+  inPage.set(name, download)
+  queue = queue.then(async () => {
+    await download.run()
+    if (inPage.get(name) === download) inPage.delete(name)
+  })
+}
+
+function finishInBrowser(name: string, result: string, hasFailed: boolean): void {
+  const download = inBrowser.get(name)
+  clearTimeout(download?.silence)
+  download?.row.finish(result, hasFailed)
+  inBrowser.delete(name)
+}
+
+function onStatus(status: TransferStatus): void {
+  const { id, at, size, name, error, lost } = status
   if (isUpload(id)) return
-  if (error) showHint(`${id}: ${error}`)
-  if (!running.has(id) && !listed.some((file) => file.name === id)) return // such as an image for the clipboard
-  const row = running.get(id) ?? new TransferRow("downloads", id)
-  if (error || name) {
-    running.delete(id)
-    row.finish(error ?? "downloaded", Boolean(error))
-  } else {
-    running.set(id, row)
-    row.showProgress(at ?? 0, size ?? 0)
-  }
+  inPage.get(id)?.onStatus(status)
+  if (inPage.has(id)) return
+  if (error && (inBrowser.has(id) || !wasInPage.has(id))) showHint(`${id}: ${error}`)
+  // An image for the clipboard is not listed, and a status can arrive after the page has finished a download itself.
+  if (!inBrowser.has(id) && (wasInPage.has(id) || !listed.some((file) => file.name === id))) return
+  const { row, silence } = inBrowser.get(id) ?? { row: new TransferRow("downloads", id), silence: 0 }
+  clearTimeout(silence)
+  inBrowser.set(id, { row, silence: setTimeout(() => finishInBrowser(id, NO_NEWS, true), SILENCE_MS) })
+  if (lost) finishInBrowser(id, `${error}: retry it in your browser's list of downloads`, true)
+  else if (error || name) finishInBrowser(id, error ?? "downloaded", Boolean(error))
+  else row.showProgress(at ?? 0, size ?? 0)
 }
 
 export function setUpDownloads(): void {

@@ -9,9 +9,19 @@ export interface TransferStatus {
   size?: number
   name?: string
   error?: string
+  /** Whether the error is a broken connection, after which the transfer can be resumed. */
+  lost?: boolean
 }
 
-export class TransferRow {
+/** Where the guest sees how a transfer is doing. */
+export interface Progress {
+  showProgress(at: number, size: number, detail?: string): void
+  showLost(): void
+  finish(result: string, hasFailed?: boolean): void
+}
+
+export class TransferRow implements Progress {
+  private isFinished = false
   private readonly state = create("span", { className: "muted" }, "waiting")
   private readonly bar: HTMLProgressElement
   private readonly cancel: HTMLButtonElement
@@ -23,11 +33,19 @@ export class TransferRow {
   }
 
   showProgress(at: number, size: number, detail = ""): void {
+    if (this.isFinished) return
     this.bar.value = size ? at / size : 0
     this.state.textContent = `${formatSize(at)} of ${formatSize(size)}${detail}`
   }
 
+  showLost(): void {
+    if (!this.isFinished) this.state.textContent = "the connection was lost; waiting to resume"
+  }
+
+  /** Show the result. The first one stays. */
   finish(result: string, hasFailed = false): void {
+    if (this.isFinished) return
+    this.isFinished = true
     this.state.textContent = result
     this.state.className = hasFailed ? "problem" : "muted"
     this.bar.remove()

@@ -2,14 +2,17 @@
 import { fromUtf8, hex, randomBytes, utf8 } from "../bytes.ts"
 import { messageOf } from "../dom.ts"
 import { openPanel } from "../panels/panels.ts"
-import { currentRoute, onJson } from "../visit/connection.ts"
+import { onJson } from "../visit/connection.ts"
 import { Kind, type Right } from "../visit/protocol.ts"
 import { requestRight } from "../visit/rights.ts"
-import { may, on } from "../visit/state.ts"
-import { TransferRow, type TransferStatus } from "./transfer-row.ts"
+import { may, offers, on, visit } from "../visit/state.ts"
+import { FinalError, Resumption, VISIT_ENDED } from "./resuming.ts"
+import { type Progress, TransferRow, type TransferStatus } from "./transfer-row.ts"
 
 export interface UploadOptions {
   right?: Right
+  /** Takes the place of a row in the Files panel. */
+  progress?: Progress
   /** Return the extra fields of the next file's request. */
   fields?(): Record<string, unknown>
   /** Take a file's name on the desktop. */
@@ -22,14 +25,20 @@ export interface Entry {
   directory: string[]
 }
 
+/** The file that is being sent, and the last that the desktop has said about it. */
+interface Current {
+  requests: Resumption
+  status?: TransferStatus
+}
+
 /** A file or a folder, which has one row in the list. */
 class Upload {
   readonly right: Right
+  readonly row: Progress
   private readonly batch = randomId()
-  private readonly abort = new AbortController()
-  private readonly row: TransferRow
   private readonly size: number
-  private current: { id: string; status?: TransferStatus } | null = null
+  private current: Current | null = null
+  private isCancelled = false
   private done = { files: 0, bytes: 0 }
 
   constructor(
@@ -39,14 +48,14 @@ class Upload {
   ) {
     this.right = options.right ?? "upload"
     this.size = entries.reduce((sum, { file }) => sum + file.size, 0)
-    this.row = new TransferRow("sent", wellFormed(name), () => this.cancel())
+    this.row = options.progress ?? new TransferRow("sent", wellFormed(name), () => this.cancel())
   }
 
   async run(): Promise<void> {
     let failures = 0
     for (const entry of this.entries) {
       const { name, error } = await this.put(entry)
-      if (this.abort.signal.aborted) return
+      if (this.isCancelled) return
       this.done = { files: this.done.files + 1, bytes: this.done.bytes + entry.file.size }
       if (name) this.options.onUploaded?.(name)
       else failures++
@@ -55,41 +64,66 @@ class Upload {
         return
       }
       if (!name) new TransferRow("sent", [...entry.directory, entry.file.name].join("/")).finish(String(error), true)
-      if (!may(this.right)) break
+      if (!may(this.right) || visit.isOver) break
     }
     const count = this.done.files - failures
     this.row.finish(`uploaded ${count} of ${this.entries.length} files`, count < this.entries.length)
   }
 
   onStatus(status: TransferStatus): void {
-    if (status.id !== this.current?.id || this.abort.signal.aborted) return
+    if (status.id !== this.current?.requests.key) return
     this.current.status = status
+    if (status.at === undefined) return
+    this.current.requests.at = status.at
     const detail = this.entries.length > 1 ? `, file ${this.done.files + 1} of ${this.entries.length}` : ""
-    if (status.at !== undefined) this.row.showProgress(this.done.bytes + status.at, this.size, detail)
+    this.row.showProgress(this.done.bytes + status.at, this.size, detail)
   }
 
   private cancel(): void {
-    this.abort.abort()
+    this.isCancelled = true
+    void this.current?.requests.cancel()
     waiting = waiting.filter((upload) => upload !== this)
     this.row.finish(this.done.files ? `cancelled after ${this.done.files} files` : "cancelled")
   }
 
-  private async put({ file, directory }: Entry): Promise<Partial<TransferStatus>> {
-    const current: typeof this.current = { id: randomId() }
+  private async put(entry: Entry): Promise<Partial<TransferStatus>> {
+    const current: Current = { requests: new Resumption(newUploadId(), () => this.row.showLost()) }
     this.current = current
-    ids.add(current.id)
+    try {
+      return await current.requests.run((signal) => this.request(entry, current, signal))
+    } catch (error) {
+      return { error: messageOf(error) }
+    }
+  }
+
+  private async request({ file, directory }: Entry, current: Current, signal: AbortSignal): Promise<TransferStatus> {
+    const { requests } = current
+    // A refusal can break a request, and its reason then arrives on the WebSocket.
+    if (current.status?.error || current.status?.name) return current.status
+    // An earlier release would store the rest of a file as the whole.
+    if (requests.at && !offers("resume")) throw new FinalError("the connection was lost: send the file again")
     const place = directory.length ? { directory: directory.map(wellFormed), batch: this.batch } : {}
-    const query = Object.entries({ ...this.options.fields?.(), ...place })
+    const query = Object.entries({ ...this.options.fields?.(), ...place, ...(requests.at ? { at: requests.at } : {}) })
       .map(([key, value]) => `${key}=${encodeURIComponent(JSON.stringify(value))}`)
       .join("&")
-    const url = `${currentRoute().filesUrl}${current.id}/${encodeURIComponent(wellFormed(file.name))}?${query}`
+    const url = `${requests.url}/${encodeURIComponent(wellFormed(file.name))}?${query}`
+    const body = requests.at ? file.slice(requests.at) : file
     try {
-      return await (await fetch(url, { method: "PUT", body: file, signal: this.abort.signal })).json()
+      return await (await fetch(url, { method: "PUT", body, signal })).json()
     } catch (error) {
-      // A refusal can break the request, and its reason then arrives on the WebSocket.
       if (current.status?.error || current.status?.name) return current.status
-      return { error: `cannot be read or sent: ${messageOf(error)}` }
+      await checkReadable(file)
+      throw error
     }
+  }
+}
+
+/** A browser reports a file that it cannot read as a network error. */
+async function checkReadable(file: File): Promise<void> {
+  try {
+    await file.slice(-1).arrayBuffer()
+  } catch (error) {
+    throw new FinalError(`cannot be read: ${messageOf(error)}`)
   }
 }
 
@@ -101,12 +135,18 @@ const randomId = (): string => hex(randomBytes(16))
 /** Replace lone surrogates, which a URL cannot hold. */
 const wellFormed = (name: string): string => fromUtf8(utf8(name))
 
+function newUploadId(): string {
+  const id = randomId()
+  ids.add(id)
+  return id
+}
+
 export const isUpload = (id: string): boolean => ids.has(id)
 
 function enqueue(uploads: Upload[]): void {
   waiting.push(...uploads)
+  if (uploads[0]?.row instanceof TransferRow) openPanel("folder")
   const right = uploads[0]?.right
-  if (right === "upload") openPanel("folder")
   if (right && !may(right)) requestRight(right)
   void runNext()
 }
@@ -133,5 +173,8 @@ export function uploadFolder(name: string, entries: Entry[]): void {
 
 export function setUpUploads(): void {
   on("rights", runNext)
+  on("ended", () => {
+    for (const upload of waiting.splice(0)) upload.row.finish(VISIT_ENDED, true)
+  })
   onJson<TransferStatus>(Kind.transfer, (status) => running?.onStatus(status))
 }

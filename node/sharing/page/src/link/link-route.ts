@@ -47,6 +47,7 @@ function onChecked<Content>(kind: Kind, handler: (content: Content) => void): vo
 
 export class LinkRoute implements Route {
   readonly socketUrl: string
+  readonly isLocal = false
   filesUrl = ""
   private readonly identity: Identity
   private readonly address: Bytes

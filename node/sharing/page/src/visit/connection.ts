@@ -13,6 +13,8 @@ export interface Route {
   readonly socketUrl: string
   /** The prefix of the URLs of uploads and downloads. */
   readonly filesUrl: string
+  /** Whether these URLs are on this computer. The guest's node then resumes transfers itself. */
+  readonly isLocal: boolean
   /** Return whether a message may be handled at this stage of the connection. */
   accepts(kind: string): boolean
   /** Tell the guest about a failed connection, and return the milliseconds until the next attempt. */

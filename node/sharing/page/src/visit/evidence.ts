@@ -1,6 +1,6 @@
 // Checks the owner's delivery statements against what has arrived, and lets the guest save both as a file.
 import { type Bytes, formatSize, hex, isZero, join, same, unhex } from "../bytes.ts"
-import { byId, create, messageOf, onClick, setEnabled, setText, setVisible } from "../dom.ts"
+import { byId, messageOf, onClick, saveFile, setEnabled, setText, setVisible } from "../dom.ts"
 import { type Frame, taggedBox } from "../mp4.ts"
 import { notify } from "../notices.ts"
 import { type Delivery, hash, openDelivery, type Session } from "../proofs.ts"
@@ -13,7 +13,6 @@ import { FILE_BYTES_MAX, PART_BYTES, VisitFile } from "./visit-file.ts"
 /** A statement is due every 5 seconds. It is overdue after this much video, which a stalled connection never adds. */
 const OVERDUE_MS = 30_000
 const UNSIGNED_BYTES_MAX = 64_000_000
-const DOWNLOAD_MS = 600_000
 
 /** A frame with the segment header that it needs, or a chat line. */
 interface Item {
@@ -124,12 +123,7 @@ function show(): void {
 
 function save(): void {
   const { part, content } = visitFile.save(visit.isOver)
-  const link = create("a", {
-    href: URL.createObjectURL(content),
-    download: `lucid-visit-${sessionName}-part${part}.mp4`,
-  })
-  link.click()
-  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_MS)
+  saveFile(`lucid-visit-${sessionName}-part${part}.mp4`, content)
   hasAskedToSave = hasDropped = false
   show()
 }

@@ -22,6 +22,7 @@ export function nodeRoute(): Route {
   return {
     socketUrl: `ws://${location.host}${location.pathname}desk`,
     filesUrl: "files/",
+    isLocal: true,
     accepts: () => true,
     setName: (name) => send(Kind.hello, name),
     retry({ reason, attempts, hasResponded }) {

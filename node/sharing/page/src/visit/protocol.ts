@@ -3,7 +3,7 @@
 import type { Right } from "./right-names.ts"
 
 export type { Right }
-export type Feature = "delivery" | "chat" | "resize" | "folders" | "point"
+export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume"
 
 export const Kind = {
   again: "G",
