@@ -202,7 +202,7 @@ async def visit_and_stop(owner: Visitor, guest: Visitor, invitation: str) -> Non
             code = await guest.sees(r'verification code[^<]*<b class="id">([^<]+)')
             await owner.sees(f'Admit “Ann”.* Code <b class="id">{code}<')
         await owner.send("/remote", session=session, do="admit", node=waiting, level="control")
-        await owner.sees("(?s)>connected<.*May use: Keyboard, Mouse")
+        await owner.sees("(?s)>connected<.*May use: Keyboard · Mouse")
         await page.send_message(b"c<b>hello")
         assert invitation not in await owner.sees("(?s).*writes: <b>hello.*")
         await watch(page, b"c")

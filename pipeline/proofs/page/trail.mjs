@@ -70,13 +70,20 @@ class Trail {
   }
 
   #guestOf({ t, k, node, name, watches }) {
-    if (!this.guests.has(node)) this.guests.set(node, { key: node, names: [], visits: [] })
+    if (!this.guests.has(node)) this.guests.set(node, { key: node, names: [], visits: [], connections: 0 })
     const guest = this.guests.get(node)
     if (k === "name" && name && name !== guest.names.at(-1)) guest.names.push(String(name))
     if (k === "arrive" || k === "reused") guest.arrived = true
     if (k === "wait" || k === "admit") guest.agreed = true
-    if (k === "guest") guest.visits.push({ joined: t, left: null, watches })
-    if (k === "left" && guest.visits.length) guest.visits.at(-1).left = t
+    if (k === "guest") {
+      guest.visits.push({ joined: t, left: null, watches })
+      guest.connections++
+    }
+    // Someone who leaves while waiting for admission does not extend an earlier visit.
+    if (k === "left" && guest.connections) {
+      guest.visits.at(-1).left = t
+      guest.connections--
+    }
     return guest
   }
 

@@ -96,7 +96,7 @@ async def test_the_page_asks_for_admission_and_addresses_one_guest(tmp_path: Pat
         sent = {"csrf": await signed_in(client, accounts), "session": DESK["session"], "node": nodes["waiting"]}
         node.shared = [DESK | {"guest_list": [*listed.values()], "admit": "ask", "reused": 2}]
         page = (await client.get("/remote")).text
-        for said in ("Admit “&lt;i&gt;Bob”? Code 939 462", "May use: Keyboard, Upload files (once)", "(2 attempts)"):
+        for said in ("Admit “&lt;i&gt;Bob”? Code 939 462", "May use: Keyboard · Upload files (once)", "(2 attempts)"):
             assert said in re.sub("<.*?>", "", page)
 
         def addressed(do: str) -> set[str]:
