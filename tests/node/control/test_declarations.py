@@ -45,7 +45,7 @@ POST operate release session reason
 POST operate restore session
 POST operate delete session reason
 POST operate leave for_good
-POST operate desk session do rights once watch node days text
+POST operate desk session do rights once watch level node only days text
 POST operate govern do parameter value signers description proposal support look
 POST pay send_coins name to amount lucid
 POST pay collect look
