@@ -1,6 +1,6 @@
-"""Lucid's entry and icon in the desktop's application menu.
+"""Lucid's entries and icon in the desktop's application menu.
 
-The portal's hidden entry (pipeline/sources/portal/consent) has another name, so that it never hides this one.
+The portal's hidden entry (pipeline/sources/portal/consent) has another name, so that it never hides these.
 
 Source: freedesktop.org, "Desktop Entry Specification" and "Icon Theme Specification".
 """
@@ -15,6 +15,7 @@ from node.exits import UnavailableError, UsageError, reason
 from pipeline import durable
 
 ENTRY: Final = "applications/lucid-node.desktop"
+SHARE_ENTRY: Final = "applications/lucid-node-share.desktop"
 ICON: Final = "icons/hicolor/scalable/apps/lucid-node.svg"
 _TEXT: Final = """\
 [Desktop Entry]
@@ -37,13 +38,30 @@ Name=Quit Lucid
 Name[de]=Lucid beenden
 Exec={program} quit
 """
+# An entry of its own, because many menus show no actions.
+_SHARE_TEXT: Final = """\
+[Desktop Entry]
+Type=Application
+Name=Share Desktop with Lucid
+Name[de]=Desktop mit Lucid teilen
+Comment=Copy a link with which someone can help you
+Comment[de]=Einen Link kopieren, über den jemand helfen kann
+Keywords=help;support;screen;remote;tor;
+Icon=lucid-node
+Exec={program} open --share
+Terminal=false
+StartupNotify=false
+Categories=Network;RemoteAccess;
+"""
 
 
 def install_entry(share: Path, program: Sequence[str]) -> list[Path]:
-    """Write the entry and the icon below a shared data directory, and return their paths. Raises CommandError."""
+    """Write the entries and the icon below a shared data directory, and return their paths. Raises CommandError."""
+    command = " ".join(map(_quote, program))
     files = {
         share / ICON: Path(__file__).with_name("lucid-node.svg").read_bytes(),
-        share / ENTRY: _TEXT.format(program=" ".join(map(_quote, program))).encode(),
+        share / ENTRY: _TEXT.format(program=command).encode(),
+        share / SHARE_ENTRY: _SHARE_TEXT.format(program=command).encode(),
     }
     for file, data in files.items():
         try:
@@ -55,8 +73,8 @@ def install_entry(share: Path, program: Sequence[str]) -> list[Path]:
 
 
 def remove_entry(share: Path) -> list[Path]:
-    """Remove the entry, the icon and any directories left empty; return the removed files. Raises UnavailableError."""
-    gone = [share / name for name in (ENTRY, ICON) if (share / name).exists()]
+    """Remove the entries, the icon and directories left empty; return the removed files. Raises UnavailableError."""
+    gone = [share / name for name in (ENTRY, SHARE_ENTRY, ICON) if (share / name).exists()]
     for file in gone:
         try:
             file.unlink()

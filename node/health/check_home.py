@@ -69,9 +69,7 @@ def vault(home: Home) -> Iterator[Finding]:
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
             remedy = "set a passphrase with `lucid-node keys change-passphrase`"
-            yield Finding(
-                "vault.plaintext", f"the keys are stored unencrypted, which is meant for tests only: {remedy}"
-            )
+            yield Finding("vault.plaintext", f"the keys are stored unencrypted: {remedy}")
         elif recovery.is_only_here(recovery.GENERATED):
             yield Finding(
                 "vault.unsaved",

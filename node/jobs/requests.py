@@ -52,6 +52,7 @@ def job_request(args: Mapping[str, object]) -> RecordRequest | ShareJob | Connec
     values |= _area(command, area, line(_without_null(area, str(args.get("area_name", "")))))
     if command == RECORD:
         return RecordRequest(**values)
+    values["copy_link"] = bool(args.get("copy_link"))
     is_fresh = area == "fresh"
     if values["audit_files"] and not is_fresh:
         raise UsageError("opened files can be recorded only on a fresh desktop: choose one, or turn that option off")

@@ -154,8 +154,8 @@ CODES: Final = {
         (
             "vault.plaintext",
             WARN,
-            "The keys are stored unencrypted, which is meant for tests only.",
-            "Export the keys with a passphrase, and import them into a new data directory.",
+            "The keys are stored unencrypted.",
+            "Set a passphrase with `lucid-node keys change-passphrase`.",
         ),
         (
             "vault.tpm",

@@ -229,7 +229,8 @@ async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
             await window.until(f"{LIVE} && !$('mouse').hidden")
             await window.click("#mouse")
             await click_button(display, "allow")
-            await sharing.until("Guests may use: mouse.")
+            alone = "may use: mouse. Other guests may use: nothing."
+            await sharing.until(alone)
             await window.until("lucid.allowed.join() === 'mouse' && $('mouse').hidden")
             await window.click("#keyboard")
             await window.click("canvas", await enabled_button(display, "once"))
@@ -242,7 +243,7 @@ async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
             await send_as_modified_viewer(window, click)
             await sharing.until("gives the name")
             await click_button(display, "deny")
-            assert await sharing.until("Guests may use") == "Guests may use: mouse."
+            assert await sharing.until("may use") == alone
             await window.until("$('banner').hidden && lucid.allowed.join() === 'mouse'")
             await xdotool(display, "key", hotkey.split()[0])
             assert await sharing.until("Guests may use") == "Guests may use: nothing."

@@ -1,4 +1,4 @@
-"""From the application menu to the overview: first-run set-up, quitting and unlocking, in a real browser."""
+"""The application menu: first-run set-up, quitting and unlocking in a real browser, and sharing."""
 
 import os
 import stat
@@ -12,16 +12,22 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from node.control.client import answers, stop_daemon
+from node.control.client import answers, ask, stop_daemon
 from node.home.data_directory import Home
+from node.jobs.directory import current_jobs, stored_jobs
 from node.web.accounts import STEP_S, code_at
 from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
+from tests.node.tor.road import no_network
 from tests.reservations import free_port
 from tests.system.homes import typed
+from tests.system.indicator import click_button
+from tests.system.test_jobs import folder
 from tests.system.test_pages import check_page
 from tests.system.waiting import PATIENCE_S, awaited
 
+__all__ = ["folder", "no_network"]
 pytestmark = pytest.mark.system
 
 PHRASE = "a long passphrase"
@@ -82,6 +88,33 @@ async def test_launcher_sets_up_signs_in_quits_and_unlocks(kind: str, tmp_path: 
         assert PHRASE not in home.log.read_text()
     finally:
         stop_daemon(home.path, PATIENCE_S)
+
+
+async def test_share_entry_copies_a_link_on_first_use_without_any_question(folder: Path, no_network: str) -> None:
+    home = Home(folder / "home")
+    home.path.mkdir(mode=0o700)
+    home.settings.write_text(f'[web]\nlisten = "127.0.0.1:{free_port()}"\n')
+    home.torrc.write_text(no_network)
+    async with virtual_display(800, 600) as display:
+        desktop = ["-u", "LUCID_PASSPHRASE_FILE", "BROWSER=false", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
+        command = ["env", *desktop, sys.executable, "-m", "node", "--home", str(home.path), "open", "--share"]
+
+        async def pasted() -> str:
+            paste = ["xclip", "-display", display, "-selection", "clipboard", "-o"]
+            done = await trio.run_process(paste, capture_stdout=True, capture_stderr=True, check=False)
+            return done.stdout.decode()
+
+        try:
+            async with child(command, stderr=2) as launcher:
+                link = await awaited("link", pasted)
+                assert [job.invitation for job in current_jobs(home.jobs)] == [link]
+                (desk,) = (await trio.to_thread.run_sync(ask, home.path, "desks"))["desks"]
+                assert (desk["admit"], desk["allowed"]) == ("ask", [])
+                await click_button(display, "stop")
+                await awaited("end", lambda: stored_jobs(home.jobs)[0].has_ended)
+                assert await launcher.wait() == 0
+        finally:
+            stop_daemon(home.path, PATIENCE_S)
 
 
 async def set_up(tab: Browser, saved: Path) -> None:

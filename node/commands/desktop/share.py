@@ -142,3 +142,4 @@ def define_share(parser: CommandParser) -> None:
     )
     parser.keep_abbreviations("--invitation-lasts")
     add_portal_options(parser)
+    parser.set_defaults(copy_link=False)  # a terminal shows the link

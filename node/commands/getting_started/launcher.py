@@ -1,11 +1,13 @@
-"""The commands behind the application menu: `open` shows the web UI, and `quit` stops the node."""
+"""The commands behind the application menu: `open` shows the web UI or shares, and `quit` stops the node."""
 
 import argparse
 import html
 import os
 import sys
+import time
 import webbrowser
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,13 +21,18 @@ from node.control.client import answers, stop_daemon
 from node.exits import DONE, CommandError, UnavailableError, reason
 from node.home import data_directory
 from node.home.data_directory import Home
+from node.jobs.calls import START_JOB
+from node.jobs.directory import current_jobs
+from node.jobs.options import SHARE
 from node.net.leaks import forbid_leaks
-from node.wallet.passphrases import passphrase_of, vault_bytes
+from node.wallet.new_home import create_home
+from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase
 from node.web.setup.background import BackgroundDaemon, no_web_ui_error
 from pipeline import durable
 
 QUIT_WAIT_S: Final = 30
+POLL_S: Final = 0.25
 _PAGE: Final = """\
 <!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="color-scheme" content="light dark"><title>Lucid</title>{head}
@@ -41,30 +48,69 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
     has_browser = not args.no_browser and data_directory.display() is not None
     show = partial(_show_link, console, has_browser=has_browser)
     daemon = BackgroundDaemon(home)
-    try:
+    with _showing_failure(console, has_browser=has_browser):
         is_running = answers(home.path)
+        is_new = not (is_running or home.vault.exists() or home.version.exists())
+        if is_new:
+            home.check_free()
+            home.check_sockets()
+        if args.share:
+            if is_new:
+                _create_keys(args, home, console)
+            if not (is_running or _start_if_unlocked(args, home, daemon)):
+                _set_up(home, daemon, "unlock", show)
+            return _share(home, daemon, console)
         if is_running and (link := daemon.sign_in_link()) is not None:
             show(link)
             return DONE
-        from node.web.setup.server import serve_setup  # the web framework takes a second to load
-        from node.web.setup.steps import SetupStep, SetupSteps
+        first = "create" if is_new else "starting" if is_running or _start_if_unlocked(args, home, daemon) else "unlock"
+    _set_up(home, daemon, first, show)
+    return DONE
 
-        if is_running:
-            first = SetupStep.STARTING
-        elif home.vault.exists() or home.version.exists():
-            first = SetupStep.STARTING if _start_if_unlocked(args, home, daemon) else SetupStep.UNLOCK
-        else:
-            home.check_free()
-            home.check_sockets()
-            first = SetupStep.CREATE
+
+@contextmanager
+def _showing_failure(console: Console, *, has_browser: bool) -> Iterator[None]:
+    """Show the block's error in the browser too, if nobody would see it otherwise."""
+    try:
+        yield
     except CommandError as error:
-        if has_browser and not console.err.isatty() and not console.as_json:  # nobody would see the message
+        if has_browser and not console.err.isatty() and not console.as_json:
             with suppress(CommandError):
                 _browse("", f"<h1>Lucid could not start</h1><p>{html.escape(str(error))}</p>")
         raise
-    trio.run(
-        serve_setup, SetupSteps(home, daemon, first), partial(trio.to_thread.run_sync, show, abandon_on_cancel=True)
-    )
+
+
+def _set_up(home: Home, daemon: BackgroundDaemon, first: str, show: Callable[[str], None]) -> None:
+    """Lead the browser from a step of the set-up to the web UI. Raises CommandError."""
+    from node.web.setup.server import serve_setup  # the web framework takes a second to load
+    from node.web.setup.steps import SetupStep, SetupSteps
+
+    steps = SetupSteps(home, daemon, SetupStep(first))
+    trio.run(serve_setup, steps, lambda link: trio.to_thread.run_sync(show, link, abandon_on_cancel=True))
+
+
+def _create_keys(args: argparse.Namespace, home: Home, console: Console) -> None:
+    """Create the keys for someone who wants help now. The indicator says so for as long as they have no passphrase."""
+    if sys.stdin.isatty() or data_directory.passphrase_file(args.passphrase_file):
+        create_home(home, new_passphrase(args.passphrase_file, "the key vault"))
+    else:
+        create_home(home, None)
+        console.warn("the keys have no passphrase: set one with `lucid-node keys change-passphrase`")
+
+
+def _share(home: Home, daemon: BackgroundDaemon, console: Console) -> int:
+    """Have the daemon share the desktop, and wait until the link works or the session ends. Raises CommandError."""
+    arguments = {"command": SHARE, "link": True, "admit": "ask", "copy_link": True}
+    while (started := daemon.ask(START_JOB, arguments)) is None:
+        time.sleep(POLL_S)
+    console.say("Sharing is starting. The indicator at the top of the screen has the link and a Stop button.")
+    while job := next((job for job in current_jobs(home.jobs) if job.id == started["job"]), None):
+        if job.error:
+            raise UnavailableError(job.error)
+        if job.reachable or job.has_ended:
+            break
+        time.sleep(POLL_S)
+    console.result({"job": started["job"]})
     return DONE
 
 
@@ -148,10 +194,20 @@ def define_open(parser: CommandParser) -> None:
         "Signs you in to the web UI in your browser, and starts the node in the background if it is not running. "
         "The first time, the browser leads you through creating and backing up your keys. "
         "Without a terminal, it also asks for the vault's passphrase. `lucid-node quit` stops the node.",
-        examples=["lucid-node open", "lucid-node open --no-browser", "lucid-node open --install"],
+        "With --share, the node shares this desktop by link and asks before it admits a guest. "
+        "If there are no keys and no terminal, it creates keys without a passphrase, and the indicator says so.",
+        examples=[
+            "lucid-node open",
+            "lucid-node open --share",
+            "lucid-node open --no-browser",
+            "lucid-node open --install",
+        ],
     )
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--no-browser", action="store_true", help="print the one-time link instead of opening it")
+    choice.add_argument(
+        "--share", action="store_true", help="share this desktop instead, and put the link on the clipboard"
+    )
     choice.add_argument(
         "--install", action="store_true", help="only add Lucid to the application menu, as root for all users"
     )

@@ -150,8 +150,8 @@ class Recorder:
         self.seen = trio.Event()
         """An event that is set when the first frame is captured."""
         self.steering = CaptureControl()
-        self.monitor = ""
-        """The name of the monitor that is recorded; empty unless one was chosen."""
+        self.monitor = self.window = ""
+        """The name of the monitor, and the identity of the X window, that is recorded; empty unless one was chosen."""
         self.portal: PortalSession | None = None
         """The portal session through which the desktop is recorded, if it needs one."""
         self._subscriptions = list[_Subscription]()
@@ -345,6 +345,7 @@ class Recorder:
         view = CaptureView(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
         view = await self._resolve(display, replace(view, throttled=self._throttled, is_live=options.live), options)
         self.monitor = view.identity if view.monitor else ""
+        self.window = view.identity if view.window else ""
         names = None if options.encoder == "auto" else [options.encoder]
         encoder = BASELINE if options.baseline else await probe(names)
         codec = f"H.264 by {encoder.name} in fragmented MP4, {options.fps} fps"

@@ -1,7 +1,6 @@
 """The part of the host that admits guests by link: the gateway and its onion service."""
 
 import os
-from functools import partial
 
 import trio
 
@@ -23,6 +22,8 @@ class LinkSharing:
     def __init__(self, entrance: Entrance, identity: KeyPair, observer: ShareObserver) -> None:
         self._identity = identity
         self._observer = observer
+        self._desktop = entrance.desktop
+        self.is_reachable = False
         self._seed = os.urandom(32)
         self._address = f"{onion_of(self._seed)}.onion"
         self._session = entrance.desktop.opening.session
@@ -42,7 +43,11 @@ class LinkSharing:
         """Serve the links until cancelled. Raises UnavailableError if tor cannot be used."""
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=BACKLOG)
         port = listener.socket.getsockname()[1]
-        on_reachable = partial(self._observer.on_link_reachable, self._session)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._gateway.run, listener)
-            await publish_link(home.path, tor, self._seed, port, self._observer.on_link_progress, on_reachable)
+            await publish_link(home.path, tor, self._seed, port, self._observer.on_link_progress, self._on_reachable)
+
+    def _on_reachable(self) -> None:
+        self.is_reachable = True
+        self._desktop.send_status()
+        self._observer.on_link_reachable(self._session)

@@ -1,6 +1,6 @@
 """Shows a session's state on the owner's desktop, and executes the commands that the owner clicks there."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from math import inf
 from typing import Final
@@ -10,20 +10,32 @@ import trio
 from consensus.ids import NodeId
 from node.exits import CommandError
 from node.sharing.connections.confirmations import ANSWER_S, DRAIN_S
+from node.sharing.connections.guest_list import GuestState, ListedGuest
+from node.sharing.connections.guest_rights import Level
 from node.sharing.connections.guests import Guest
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler
+from node.sharing.host.link_offer import LinkOffer
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
-from node.sharing.indicator.view import CONFIRMATION, REQUEST
+from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Pointer, SharedArea
 from pipeline.proofs.rights import CONTROL, Right
 
 NO_INDICATOR: Final = "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes."
+NO_MARKERS: Final = "This desktop cannot show where a guest points: ask them to describe the place."
+REUSED: Final = "Someone tried a link that was already used. If that was your guest, someone else has their link."
+POINTER_S: Final = 0.03
+"""The least time between two moves of the markers."""
+_STATES: Final = {GuestState.INVITED: "has not agreed yet", GuestState.WAITING: "waiting", GuestState.AWAY: "away"}
+
+_Subject = tuple[NodeId, Right | None]
+"""What a question is about: a guest's request for a right, or without one the guest's admission."""
 
 
 class OwnerView:
-    """The indicator, the notifications and the hotkey of one session.
+    """The indicator, the notifications, the markers and the hotkey of one session.
 
-    With `blocks_input`, guests have no input while a request is shown, so that only the owner can press its buttons.
-    With `stays`, the indicator is shown even while no guest is connected.
+    With `blocks_input`, guests have no input while a question is shown, so that only the owner can press its buttons.
+    Otherwise an answer that a guest could have pressed needs a confirmation, during which they have no input.
+    With `stays`, the indicator is shown even while there is no guest. `area` is None if guests see another display.
     """
 
     def __init__(
@@ -35,20 +47,26 @@ class OwnerView:
         *,
         blocks_input: bool = False,
         stays: bool = False,
+        area: SharedArea | None = None,
+        offer: LinkOffer | None = None,
     ) -> None:
         self._orders = orders
         self._shared = orders.desktop
         self._say = say
-        self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
+        self._send, self._clicked = trio.open_memory_channel[Callable[[], Awaitable[object]]](inf)
         self._blocks_input = blocks_input
         self._stays = stays
-        self._unanswered = set[tuple[NodeId, Right]]()
-        """The open requests that have blocked guests' input for too long, and are no longer shown."""
-        self._chosen: tuple[Right, ...] = ()
-        self._chosen_at = 0
-        """The requested right that a confirmation is about, and that confirmation's number."""
-        stop, revoke = (partial(self._send.send_nowait, HostCommand(word)) for word in ("stop", "deny"))
-        self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn)
+        self._area = area
+        self._offer = offer
+        self._unanswered = set[_Subject]()
+        """The open questions that have blocked guests' input for too long, and are no longer shown."""
+        self._blocking: _Subject | None = None
+        """The question for which guests' input is blocked and has drained."""
+        self._declining = dict[int, HostCommand]()
+        """What cancelling a confirmation means, by its number, if that confirmation is about a request."""
+        stop, revoke = (partial(self._submit, HostCommand(word)) for word in ("stop", "deny"))
+        copy = partial(self._send.send_nowait, offer.copy) if offer else lambda: None
+        self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn, on_copy=copy, area=area)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the owner's on-screen controls in step with the session until cancelled."""
@@ -58,55 +76,61 @@ class OwnerView:
                 self._say(f"{self._desktop.hotkey} revokes all rights at once.")
             if not self._desktop.has_indicator:
                 self._say(NO_INDICATOR)
-            nursery.start_soon(self._announce_guests)
+            nursery.start_soon(self._announce_changes)
             nursery.start_soon(self._execute_clicks)
+            nursery.start_soon(self._follow_pointers)
             with self._shared.chat.listen(self._announce_chat):
                 task_status.started()
                 while True:
-                    if self._blocks_input and (request := self._request()):
-                        await self._prompt(request)
+                    if subject := self._subject_to_block_for():
+                        await self._prompt(subject)
                     else:
                         self._desktop.show(self.view())
                         await self._shared.changed.wait()
 
-    async def _announce_guests(self) -> None:
-        """Announce the guests who connect and disconnect, until cancelled."""
-        before = dict[NodeId, Guest]()
+    # ------------------------------------------------------------------ news and pointers
+
+    async def _announce_changes(self) -> None:
+        """Announce who connects and disconnects, second uses of links, and the offered link, until cancelled."""
+        before, reused, offered = dict[NodeId, Guest](), 0, ""
         while True:
             now = {guest.node: guest for guest in self._shared.guests}
             news = [f"{guest.title} has connected." for node, guest in now.items() if node not in before]
             news += [f"{guest.title} has disconnected." for node, guest in before.items() if node not in now]
             if news:
                 self._desktop.announce("guests", " ".join(news))
-            before = now
+            if self._shared.reused > reused:
+                self._desktop.announce("reused", REUSED, is_urgent=True)
+            if (offer := " ".join(self._offer.describe()[0]) if self._offer else "") not in {"", offered}:
+                self._desktop.announce("link", offer)
+            before, reused, offered = now, self._shared.reused, offer
             await self._shared.changed.wait()
 
     def _announce_chat(self, guest: Guest, text: str) -> None:
         self._desktop.announce("chat", f"{guest.title} writes: {text}")
 
-    async def _prompt(self, request: tuple[NodeId, Right]) -> None:
-        """Show a request, with guests' input blocked, until it is answered or has waited too long."""
-        self._desktop.show(self.view()._replace(question=None))
-        self._shared.set_prompting(is_prompting=True)
-        await self._shared.release()
-        await trio.sleep(DRAIN_S)
-        with trio.move_on_after(ANSWER_S) as waiting:
-            while self._request() == request:
+    async def _follow_pointers(self) -> None:
+        """Move the markers until cancelled. Where there are none, the indicator says who is pointing."""
+        while self._area is not None:
+            pointed = self._shared.pointed
+            if self._desktop.has_markers:
+                self._desktop.point(dict(self._pointers()))
+            else:
                 self._desktop.show(self.view())
-                await self._shared.changed.wait()
-        if waiting.cancelled_caught:
-            self._unanswered.add(request)
-        self._desktop.show(self.view()._replace(question=None))
-        self._shared.set_prompting(is_prompting=False)
+            await trio.sleep(POINTER_S)
+            await pointed.wait()
+
+    def _pointers(self) -> Iterator[tuple[bytes, Pointer]]:
+        for guest in self._shared.guest_list:
+            if position := self._shared.pointers.get(guest.node):
+                yield guest.node, Pointer(guest.name or guest.node.hex()[:12], *position)
+
+    # ------------------------------------------------------------------ what is shown
 
     def view(self) -> DesktopView:
         """Return the session's current state, as the on-screen indicator shows it."""
-        grants = self._shared.grants
-        rights = grants.labels()
-        guests = tuple(
-            GuestView(guest.name, guest.node.hex()[:12], () if guest.watches else rights, guest.watches)
-            for guest in self._shared.guests
-        )
+        shared, grants = self._shared, self._shared.grants
+        guests = tuple(self._guest_view(guest) for guest in shared.guest_list if guest.state is not GuestState.ENDED)
         note = (
             "paused"
             if grants.is_paused
@@ -114,50 +138,122 @@ class OwnerView:
             if grants.missing
             else "input blocked" * bool(grants.suspension)
         )
-        return DesktopView(guests, self._question()[0], note, stays=self._stays)
+        notices, label = self._offer.describe() if self._offer else ((), "")
+        question = self._question()
+        notices += (REUSED,) * bool(shared.reused and not (question and question.text.endswith(REUSED)))
+        notices += (NO_MARKERS,) * bool(self._area and shared.pointers and not self._desktop.has_markers)
+        return DesktopView(guests, question, note, stays=self._stays, notices=notices, copy_label=label)
 
-    def _question(self) -> tuple[Question | None, tuple[Right, ...]]:
-        """Return the open confirmation, or else the oldest request and the right that it is for."""
+    def _guest_view(self, guest: ListedGuest) -> GuestView:
+        rights = self._shared.grants.labels(guest.node) if guest.is_approved and not guest.watches else ()
+        is_unmarked = self._area and guest.node in self._shared.pointers and not self._desktop.has_markers
+        state = "pointing" if is_unmarked else _STATES.get(guest.state, "")
+        return GuestView(guest.name, guest.node.hex()[:12], rights, guest.watches, state)
+
+    def _question(self) -> Question | None:
+        """Return the open confirmation, or else the next question once no guest can press its buttons unnoticed."""
         if (pending := self._orders.confirmations.pending) is not None:
-            return Question(pending.number, f"Confirm: {pending.text}", CONFIRMATION), ()
-        if (request := self._request()) is None:
-            return None, ()
-        node, right = request
-        guest = next(guest for guest in self._shared.guests if guest.node == node)
-        text = f"{guest.title} asks for: {right}. Allow it?"
-        key = -self._shared.grants.asked[request]
-        return Question(key, text, REQUEST, blocks_input=self._blocks_input), (right,)
+            return Question(pending.number, f"Confirm: {pending.text}", CONFIRMATION)
+        subject = self._subject()
+        if subject is None or self._subject_to_block_for() not in {None, self._blocking}:
+            return None
+        node, right = subject
+        guest = self._shared.guest_list.get(node)
+        assert guest is not None
+        is_blocking = subject == self._blocking
+        if right is not None:
+            key = -self._shared.grants.asked[node, right]
+            return Question(key, f"{guest.title} asks for: {right}. Allow it?", REQUEST, is_blocking)
+        offered = {"refuse", *self._levels(guest)}
+        # The notification about a second use is held back while this one is open, which is when it matters.
+        text = f"{guest.question}. {REUSED}" if self._shared.reused else guest.question
+        return Question(node, text, tuple(choice for choice in ADMISSION if choice[0] in offered), is_blocking)
 
-    def _request(self) -> tuple[NodeId, Right] | None:
-        """Return the oldest request to show. A confirmation hides all of them.
+    def _levels(self, guest: ListedGuest) -> list[Level]:
+        """List the levels that give a guest something more than the one below, in this session."""
+        possible = set[Right]() if guest.watches else {*self._shared.possible}
+        if not possible & CONTROL:  # both other levels are offered as control
+            return [Level.WATCH]
+        return [*Level] if possible & Level.FULL.rights - CONTROL else [Level.WATCH, Level.CONTROL]
 
-        So does a gap or a pause if requests block input: a lock takes a notification off the screen without closing it.
-        """
+    def _subject(self) -> _Subject | None:
+        """Return what to ask about: the first guest who waits, or else the oldest request. A confirmation hides all."""
         grants = self._shared.grants
-        is_hidden = grants.is_confirming or (self._blocks_input and (grants.missing or grants.is_paused))
-        self._unanswered &= grants.asked.keys()
-        waiting = (request for request in grants.asked if request not in self._unanswered)
-        return None if is_hidden else next(waiting, None)
+        subjects: list[_Subject] = [(guest.node, None) for guest in self._shared.guest_list.waiting]
+        subjects += grants.asked
+        self._unanswered &= {*subjects}
+        # A lock takes a notification off the screen without closing it, and that must not keep input blocked.
+        is_hidden = grants.missing or grants.is_paused
+        shown = (s for s in subjects if not (self._blocks_for(s) and (is_hidden or s in self._unanswered)))
+        return None if grants.is_confirming else next(shown, None)
+
+    def _blocks_for(self, subject: _Subject) -> bool:
+        """Return whether input is blocked while a question is shown. Admission need not hurry if nobody has input."""
+        return self._blocks_input and (subject[1] is not None or self._shared.grants.someone_has_control)
+
+    def _subject_to_block_for(self) -> _Subject | None:
+        subject = self._subject()
+        return subject if subject and self._blocks_for(subject) else None
+
+    async def _prompt(self, subject: _Subject) -> None:
+        """Show a question, with guests' input blocked, until it is answered or has waited too long."""
+        self._desktop.show(self.view())
+        self._shared.set_prompting(is_prompting=True)
+        await self._shared.release()
+        await trio.sleep(DRAIN_S)
+        self._blocking = subject
+        with trio.move_on_after(ANSWER_S) as waiting:
+            while self._subject_to_block_for() == subject:
+                self._desktop.show(self.view())
+                await self._shared.changed.wait()
+        if waiting.cancelled_caught:
+            self._unanswered.add(subject)
+        self._blocking = None
+        self._desktop.show(self.view())
+        self._shared.set_prompting(is_prompting=False)
+
+    # ------------------------------------------------------------------ what is clicked
 
     def _answer(self, key: int | bytes, decision: Decision) -> None:
-        question, rights = self._question()
-        pending = self._orders.confirmations.pending
+        question, subject = self._question(), self._subject()
         if question is None or question.key != key:
             return
-        if pending is not None:
-            refusal = HostCommand("deny", self._chosen) if self._chosen_at == pending.number else HostCommand("cancel")
-            order = refusal if decision == "deny" else HostCommand("confirm", code=pending.code)
-        elif decision == "deny":
-            order = HostCommand("deny", rights)
+        if (pending := self._orders.confirmations.pending) is not None:
+            declining = self._declining.get(pending.number, HostCommand("cancel"))
+            self._submit(declining if decision == "deny" else HostCommand("confirm", code=pending.code))
+        elif subject is not None:
+            could_be_a_guest = not question.blocks_input and self._shared.grants.someone_has_control
+            self._decide(subject, decision, could_be_a_guest=could_be_a_guest)
+
+    def _decide(self, subject: _Subject, decision: Decision, *, could_be_a_guest: bool) -> None:
+        node, right = subject
+        order = HostCommand("", node=node.hex(), interactive=could_be_a_guest)
+        if right is not None:
+            do = "deny" if decision == "deny" else "allow"
+            self._submit(order._replace(do=do, rights=(right,), once=decision == "once", only=True))
+        elif decision == "deny":  # dismissing a notification must not spend the guest's link
+            self._unanswered.add(subject)
+            self._shared.send_status()
+        elif decision != "refuse":
+            self._submit(order._replace(do="admit", level=Level(decision)))
+        elif could_be_a_guest:
+            text = f"Refuse {self._shared.guest_list.find(order.node).title}?"
+            order = HostCommand("refuse", node=order.node)
+            self._send.send_nowait(partial(self._orders.confirmations.open, order, text))
         else:
-            could_be_a_guest = not self._blocks_input and not CONTROL.isdisjoint(self._shared.allowed)
-            order = HostCommand("allow", rights, once=decision == "once", interactive=could_be_a_guest)
-        self._send.send_nowait(order)
+            self._submit(order._replace(do="refuse"))
+
+    def _submit(self, order: HostCommand) -> None:
+        self._send.send_nowait(partial(self._execute, order))
+
+    async def _execute(self, order: HostCommand) -> None:
+        result = await self._orders.execute(order)
+        if "confirmation" in result and order.only and (pending := self._orders.confirmations.pending):
+            self._declining = {pending.number: HostCommand("deny", order.rights, node=order.node, only=True)}
 
     async def _execute_clicks(self) -> None:
-        async for order in self._clicked:
+        async for act in self._clicked:
             try:
-                if "confirmation" in await self._orders.execute(order) and self._orders.confirmations.pending:
-                    self._chosen, self._chosen_at = order.rights, self._orders.confirmations.pending.number
+                await act()
             except CommandError as error:
                 self._say(f"Failed: {error}.")

@@ -55,6 +55,8 @@ class ShareRequest:
     """End all other sessions that this node shares, not only those of the same display."""
     indicator: bool = False
     """Show the on-screen indicator even while no guest is connected."""
+    copy_link: bool = False
+    """If the owner's own desktop is shared by link, put the link on its clipboard, and say so on the indicator."""
     choose_again: bool = False
     """Ignore the consent that GNOME or KDE Plasma has remembered."""
 

@@ -28,6 +28,7 @@ from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import ADDRESSES
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.host_commands import HostCommandHandler
+from node.sharing.host.link_offer import LinkOffer
 from node.sharing.host.links import LinkSharing
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
 from node.sharing.host.owner_view import OwnerView
@@ -37,18 +38,22 @@ from node.sharing.host.request import FPS, ShareRequest
 from node.sharing.host.resizing import DisplayResizer
 from node.sharing.host.sockets import accept_guests, serve_owner
 from node.sharing.host.takeover import take_over_display
+from node.sharing.indicator.view import SharedArea
 from node.sharing.input.devices import Devices
 from node.sharing.invitation import Invitation
 from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import AGAIN, GUESTS, OWNER
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.wallet.passphrases import vault_bytes
+from node.wallet.vault import needs_passphrase
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
 from pipeline.proofs.rights import known_rights
 from pipeline.sealing.participants import save_link_guests, save_participants
 from pipeline.sources.activity.audit_trace import DesktopTrace
+from pipeline.sources.x11.selection import window_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,8 +172,11 @@ class SharingHost:
                 self._addresses, web_address = await trio.to_thread.run_sync(self._ask_addresses)
                 async with trio.open_nursery() as nursery:
                     await self._start_services(nursery)
-                    await self._take_display(nursery)
-                    self._invite(Role.CLIENT)
+                    offer = self._create_offer()
+                    await self._take_display(nursery, offer)
+                    invitation = self._invite(Role.CLIENT)
+                    if offer:
+                        nursery.start_soon(offer.run, invitation)
                     if self._links:
                         nursery.start_soon(self._links.run, context.home, context.tor)
                     self._commands.print_hints()
@@ -202,20 +210,32 @@ class SharingHost:
         nursery.start_soon(self._commands.confirmations.expire, context.observer.say)
         nursery.start_soon(self._close_when_stopped)
 
-    async def _take_display(self, nursery: trio.Nursery) -> None:
+    def _create_offer(self) -> LinkOffer | None:
+        context, links = self._context, self._links
+        if not (links and context.request.copy_link and context.request.display):
+            return None
+        has_passphrase = needs_passphrase(vault_bytes(context.home))
+        return LinkOffer(
+            self._commands, context.display.name, lambda: links.is_reachable, has_passphrase=has_passphrase
+        )
+
+    async def _take_display(self, nursery: trio.Nursery, offer: LinkOffer | None) -> None:
         """End the sessions that this one replaces, and show its indicator on the owner's own display."""
         context = self._context
         request, observer = context.request, context.observer
         for older in take_over_display(context.home, self._folder, context.display.name, alone=request.alone):
             observer.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
         if name := request.display or display():
+            monitor, window = self._recorder.monitor, self._recorder.window
             view = OwnerView(
                 self._commands,
                 name,
                 observer.say,
                 observer.warn,
                 blocks_input=self._recorder.portal is not None,
-                stays=request.indicator,
+                stays=request.indicator or offer is not None,
+                area=None if request.is_virtual else SharedArea(monitor, window_id(window) if window else 0),
+                offer=offer,
             )
             await nursery.start(view.run)
 

@@ -3,13 +3,18 @@
 import os
 import subprocess
 import sys
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, TypeVar
 
 from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.control.declaration import DaemonCall
 from node.exits import UnavailableError, UsageError, reason
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 from node.web.accounts import Accounts
+
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
 
 FOLLOW: Final = "#follow"
 """The fragment that makes the page of a one-time link continue without a click."""
@@ -47,10 +52,10 @@ class BackgroundDaemon:
         finally:
             os.close(readable)
 
-    def sign_in_link(self) -> str | None:
-        """Return a one-time link to the web UI, or None while the daemon is starting. Raises CommandError."""
+    def ask(self, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None) -> _Result | None:
+        """Return the result of a call, or None while the daemon is starting. Raises CommandError."""
         try:
-            web = ask(self._home.path, STATUS).get("web")
+            return ask(self._home.path, call, args)
         except DaemonStartingError:
             return None
         except NoDaemonError:
@@ -60,6 +65,12 @@ class BackgroundDaemon:
                 return None
             last_line = self._home.log.read_text(errors="replace").strip().rpartition("\n")[2]
             raise UnavailableError(f"the node did not start: {last_line.removeprefix('lucid-node: ')}") from None
+
+    def sign_in_link(self) -> str | None:
+        """Return a one-time link to the web UI, or None while the daemon is starting. Raises CommandError."""
+        if (status := self.ask(STATUS)) is None:
+            return None
+        web = status.get("web")
         address = "" if web is None else web["address"] or ""
         if not address.startswith("http://"):
             raise no_web_ui_error(self._home)

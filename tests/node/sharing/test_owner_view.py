@@ -1,28 +1,116 @@
-"""Requests on a desktop whose notifications a guest could press."""
+"""What the owner is asked on the desktop, and what the answers do. tests/system/test_admitting.py clicks them."""
 
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 
-from node.sharing.connections.guest_rights import CONFIRMING
+from node.sharing.connections.guest_rights import CONFIRMING, Level
 from node.sharing.host import owner_view
 from node.sharing.host.owner_view import OwnerView
+from node.sharing.indicator import Question
+from node.sharing.indicator.view import SharedArea
 from node.sharing.protocol import SharingMessageKind
-from tests.node.sharing.test_desktop import KEYS, desktop_harness
+from pipeline.proofs.rights import CONTROL, Right
+from tests.node.sharing.test_desktop import KEYS, DesktopHarness, FakeGuest, desktop_harness
 from tests.node.sharing.test_host_commands import Owner
+from tests.system.waiting import awaited
+
+
+@pytest.fixture(autouse=True)
+def no_session_bus(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)
+
+
+@asynccontextmanager
+async def viewed(
+    folder: Path, display: str = "wayland-0", *, blocks_input: bool = False, **options: Any
+) -> AsyncIterator[tuple[DesktopHarness, OwnerView]]:
+    async with desktop_harness(**options) as stage, trio.open_nursery() as nursery:
+        owner = Owner(stage, folder)
+        say = owner.output.append
+        view = OwnerView(owner.orders, display, say, say, blocks_input=blocks_input, area=SharedArea())
+        await nursery.start(view.run)
+        yield stage, view
+        nursery.cancel_scope.cancel()
+
+
+async def arrive(stage: DesktopHarness, number: int, level: Level | None = None, *, watches: bool = False) -> FakeGuest:
+    """Connect a guest, who waits unless a level is given."""
+    guest = stage.connect(KEYS[number])
+    await guest.join(stage.desk.invite(1_000, watches=watches)[0])
+    if level:
+        stage.desk.admit(stage.desk.guest_list.waiting[-1], level)
+        await awaited("admission", lambda: any(one.node == guest.keys.public for one in stage.desk.guests))
+    return guest
+
+
+async def asked(view: OwnerView, text: str) -> Question:
+    question: Question = await awaited(text, lambda: (shown := view.view().question) and text in shown.text and shown)
+    return question
+
+
+@pytest.mark.parametrize(
+    ("impossible", "watches", "answers"),
+    [
+        ((), False, "watch control full refuse"),
+        ((), True, "watch refuse"),
+        (CONTROL, False, "watch refuse"),
+        ((Right.PASTE, Right.COPY, Right.UPLOAD, Right.DOWNLOAD), False, "watch control refuse"),
+    ],
+)
+async def test_only_levels_that_can_be_given_are_offered(
+    impossible: tuple[Right, ...], watches: bool, answers: str, tmp_path: Path
+) -> None:
+    async with viewed(tmp_path, asks=True, refusals=dict.fromkeys(impossible, "no")) as (stage, view):
+        await arrive(stage, 0, watches=watches)
+        assert [decision for decision, _ in (await asked(view, "Admit")).choices] == answers.split()
+
+
+async def test_question_gets_the_name_and_reports_a_second_use(tmp_path: Path) -> None:
+    async with viewed(tmp_path, asks=True) as (stage, view):
+        secret, _ = stage.desk.invite(1_000)
+        guest = stage.connect(KEYS[0])
+        await guest.join(secret)
+        await asked(view, f"Admit {KEYS[0].public.hex()[:12]}?")
+        await guest.send(SharingMessageKind.HELLO, b"Bob")
+        await asked(view, "Admit “Bob”?")
+        await stage.connect(KEYS[1]).refused(secret)
+        await asked(view, owner_view.REUSED)
+        await guest.stream.aclose()
+        await awaited("absence", lambda: [one.state for one in view.view().guests] == ["away"])
+        assert (view.view().question, view.view().notices) == (None, (owner_view.REUSED,))
+
+
+async def test_admission_blocks_input_only_while_someone_has_control(tmp_path: Path) -> None:
+    async with viewed(tmp_path, asks=True, blocks_input=True) as (stage, view):
+        await arrive(stage, 0, Level.WATCH)
+        await arrive(stage, 1)
+        assert not (await asked(view, "Admit")).blocks_input
+        assert not stage.desk.grants.suspension
+        stage.desk.allow(Right.MOUSE)
+        assert view.view().question is None
+        assert (await asked(view, "Admit")).blocks_input
+        assert stage.desk.refusal(KEYS[0].public, Right.MOUSE) == CONFIRMING
+
+
+async def test_desktop_without_markers_says_who_points(tmp_path: Path) -> None:
+    async with viewed(tmp_path, asks=True) as (stage, view):
+        guest = await arrive(stage, 0, Level.WATCH)
+        await guest.send(SharingMessageKind.POINT, {"x": 5, "y": 5})
+        await awaited("pointer", lambda: view.view().guests[0].state == "pointing")
+        assert view.view().notices == (owner_view.NO_MARKERS,)
 
 
 async def test_unanswered_request_stops_blocking_input_and_stays_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)
     monkeypatch.setattr(owner_view, "ANSWER_S", 0.1)
-    async with desktop_harness() as stage, trio.open_nursery() as nursery:
-        owner = Owner(stage, tmp_path)
-        view = OwnerView(owner.orders, "wayland-0", owner.output.append, owner.output.append, blocks_input=True)
-        await nursery.start(view.run)
+    async with viewed(tmp_path, blocks_input=True) as (stage, view):
         stage.desk.allow("mouse")
         guest = stage.connect(KEYS[0])
         await guest.join(stage.desk.invite(1_000)[0])
@@ -33,4 +121,3 @@ async def test_unanswered_request_stops_blocking_input_and_stays_open(
         while "suspended" in (rights := json.loads(await guest.expect(SharingMessageKind.RIGHTS))):
             pass
         assert (rights["allowed"], rights["asked"], view.view().question) == (["mouse"], ["paste"], None)
-        nursery.cancel_scope.cancel()
