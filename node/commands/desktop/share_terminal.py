@@ -254,6 +254,21 @@ async def _read_line() -> str:
     return line
 
 
+def _describe_transfer(node: str, kind: str, fields: Mapping[str, object], count: int) -> str:
+    name, right = fields["name"], fields.get("right")
+    match fields:
+        case {"reason": reason, "passed": int(passed)} if passed:
+            moved = "received" if right in {Right.UPLOAD, Right.PASTE} else "sent"
+            progress = f"{size(passed)} of {size(count)} had been {moved}"
+            return f"The transfer of {name} stopped after {progress} ({right} by {node}): {reason}"
+        case {"reason": reason}:
+            return f"The file {name} was not transferred ({right} by {node}): {reason}"
+        case {"passed": int(passed)}:
+            return f"{node} has {kind}ed the last {size(passed)} of {name}, {size(count)}."
+        case _:
+            return f"{node} has {kind}ed {name}, {size(count)}."
+
+
 def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) -> str:
     """Describe a line of the audit trail for the owner; empty for those that need no message."""
     node = names.title(str(fields.get("node", "")))
@@ -284,9 +299,7 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
             return f"{node} may reconnect until {format_time(until)}; use `lucid-node grants` to list or revoke grants."
         case "again", _:
             return f"{node} is reconnecting with a grant."
-        case "upload" | "download", {"name": name, "size": int(count)}:
-            return f"{node} has {kind}ed {name}, {size(count)}."
-        case "refused", {"name": name, "right": right, "reason": reason}:
-            return f"The file {name} was not transferred ({right} by {node}): {reason}"
+        case "upload" | "download" | "refused", {"name": _, "size": int(count)}:
+            return _describe_transfer(node, kind, fields, count)
         case _:
             return ""

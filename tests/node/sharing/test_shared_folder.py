@@ -16,6 +16,9 @@ from blake3 import blake3
 from trio.testing import memory_stream_pair
 
 from consensus.ids import NodeId
+from node.commands.desktop.share_terminal import describe_event
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.net.http import HttpConnection
 from node.sharing.clipboards.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from node.sharing.connections.entrance import Entrance, serve_guest
@@ -334,3 +337,18 @@ async def test_unlisted_files_are_counted_and_many_files_can_be_pasted(tmp_path:
         assert [entry.get("more") for entry in listed] == [None] * (LISTED_MAX - 1) + [7]
         await one.upload("last", b"", beside=names[:300])
         assert one.pasted[-1][FILES].count(b"\r\n") == 301
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "sentence"),
+    [
+        ("refused", {"right": "download", "reason": "why", "passed": 0}, "The file a was not transferred"),
+        ("refused", {"right": "download", "reason": "why", "passed": 9}, "stopped after 9 B of 9 B had been sent"),
+        ("refused", {"right": "upload", "reason": "why", "passed": 4}, "stopped after 4 B of 9 B had been received"),
+        ("download", {"at": 5, "passed": 4}, "has downloaded the last 4 B of a, 9 B."),
+        ("upload", {}, "has uploaded a, 9 B."),
+    ],
+)
+def test_terminal_says_how_many_bytes_moved(tmp_path: Path, kind: str, fields: dict[str, Any], sentence: str) -> None:
+    fields = {"node": KEYS[0].public.hex(), "name": "a", "size": 9, **fields}
+    assert sentence in describe_event(kind, fields, PeerNames(Home(tmp_path).names))
