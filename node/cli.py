@@ -36,6 +36,7 @@ COMMANDS: Final = {
         ("doctor", "diagnose problems and suggest a fix for each", "getting_started.doctor"),
     ),
     "recording and sharing": (
+        ("shares", "list and control the desktops that are being shared", "desktop.shares"),
         ("pause", "pause a recording", "desktop.record"),
         ("resume", "resume a paused recording", "desktop.record"),
         ("recover", "close sessions that were interrupted by a crash", "desktop.recover"),

@@ -153,6 +153,14 @@ class Console:
         return Progress(what, unit, total, self.err if self.err.isatty() else None)
 
 
+def is_in_background() -> bool:
+    """Return whether this is a background job of the terminal that is its input. Reading that would stop it."""
+    try:
+        return hasattr(os, "tcgetpgrp") and os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
+    except (OSError, ValueError):
+        return False
+
+
 def _write_failure(error: OSError) -> Exception:
     if isinstance(error, BrokenPipeError):
         return error

@@ -20,7 +20,7 @@ TEXTS: Final = frozenset(
 FLAGS: Final = frozenset(
     {
         *("playable", "chunks", "with_chunks", "page", "in_page", "unknown"),
-        *("link", "fresh", "once", "watch", "only"),
+        *("link", "fresh", "once", "watch", "only", "detach", "no_sandbox"),
         *("account", "lucid", "pause", "end", "force", "dry_run", "look", "withdraw"),
     }
 )

@@ -32,6 +32,7 @@ READ_ONLY: Final = frozenset(
         *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
         *("treasury routers", "treasury read"),
         *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
+        *("shares", "shares list"),
         "payout requests",
         "treasury statement",
     }

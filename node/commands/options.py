@@ -41,6 +41,8 @@ class SingleValue(argparse.Action):
     """
 
     def __call__(self, _parser: object, namespace: argparse.Namespace, value: Any, _option: object = None) -> None:
+        if value is None:  # an optional argument that was left out
+            return
         if not value.strip():
             raise argparse.ArgumentError(self, "is empty: give it a value, or leave it out")
         if getattr(namespace, self.dest, None) not in {None, value}:

@@ -19,8 +19,9 @@ import trio
 
 from node.control.client import DaemonStartingError, short_socket_path
 from node.control.declaration import DaemonCall
+from node.control.guest_processes import is_guest_process
 from node.control.schema import check_arguments
-from node.exits import CommandError, NotFoundError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.serving import HANG_UPS, ConnectionServer
@@ -30,6 +31,7 @@ REQUEST_BYTES_MAX: Final = 64 << 20
 READ_BYTES: Final = 1 << 16
 CONNECTIONS_MAX: Final = 64
 STARTING: Final = "the node is starting and has not connected to its network yet: see its log for progress"
+FROM_GUEST: Final = "a program on a fresh desktop cannot control Lucid: run this command outside the shared desktop"
 REQUEST_S: Final = 10
 """The timeout for reading a request. Lucid's clients send it immediately."""
 
@@ -144,10 +146,11 @@ class ControlServer:
 
     async def _serve_connection(self, stream: trio.SocketStream) -> None:
         with suppress(OSError, ValueError):  # the client disconnected or sent malformed data
-            if _is_authorised(stream.socket):
-                await self._handle_request(stream.socket)
+            pid, uid, _ = struct.unpack("3i", stream.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+            if uid in {0, os.geteuid()}:
+                await self._handle_request(stream.socket, is_guest=is_guest_process(pid))
 
-    async def _handle_request(self, connection: trio.socket.SocketType) -> None:
+    async def _handle_request(self, connection: trio.socket.SocketType, *, is_guest: bool) -> None:
         async def progress(data: Mapping[str, object]) -> None:
             with suppress(*HANG_UPS):  # the call is about to be cancelled, and must not take this for its own failure
                 await _send(connection, _encode_line({"progress": data}))
@@ -157,6 +160,9 @@ class ControlServer:
         with trio.move_on_after(REQUEST_S):
             line, fd = await _read_request(connection)
         try:
+            if is_guest:
+                await _send(connection, _encode_line({"error": FROM_GUEST, "code": CheckFailedError.code}))
+                return
             if line.startswith(b"GET "):
                 await _send(connection, await self._http_response(line))
                 return
@@ -234,11 +240,6 @@ class ControlServer:
         if self.starting and asked["call"] not in self._early:
             raise DaemonStartingError(STARTING)
         return call, Request(args, fd, progress)
-
-
-def _is_authorised(connection: trio.socket.SocketType) -> bool:
-    _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return uid in {0, os.geteuid()}
 
 
 async def _read_request(connection: trio.socket.SocketType) -> tuple[bytes, int | None]:

@@ -18,7 +18,7 @@ from consensus.ids import SessionId
 from node.control.client import short_socket_path
 from node.control.declaration import DaemonCall, NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CODES, CommandError, UnavailableError, UsageError
+from node.exits import CODES, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sharing import calls
@@ -48,33 +48,42 @@ class DesktopApi:
         control.register(calls.DESK, self._forward)
 
     async def _all(self, _request: Request[NoFields]) -> DesktopList:
-        """Return the state of each shared desktop, newest first."""
-        rows = list[DesktopRow]()
-
-        async def look(path: Path) -> None:
-            try:
-                rows.append({**await _call_desktop(path, DESCRIBE, NoFields()), "answers": True})
-            except UsageError:  # the session is just ending
-                pass
-            except CommandError:
-                rows.append({"session": path.parent.name, "since": 0, "answers": False})
-
-        async with trio.open_nursery() as nursery:
-            for path in self._sockets():
-                nursery.start_soon(look, path)
-        return {"desks": sorted(rows, key=lambda row: (-row["since"], row["session"]))}
+        return {"desks": await list_desktops(self._home)}
 
     async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
-        session = request.args["session"].strip().lower()
-        if not is_id_prefix(session):
-            raise UsageError("the session must be given by ID or ID prefix")
-        shared = {SessionId(bytes.fromhex(path.parent.name)): path for path in self._sockets()}
-        path = shared[resolve_prefix(session, shared, OVER)]
-        return await _call_desktop(path, OBEY, request.args)
+        return await call_desktop(find_owner_socket(self._home, request.args["session"], OVER), OBEY, request.args)
 
-    def _sockets(self) -> list[Path]:
-        return [folder / OWNER for folder in self._home.journals.directories() if (folder / OWNER).exists()]
+
+async def list_desktops(home: Home) -> list[DesktopRow]:
+    """Return the state of each shared desktop, newest first. Raises CheckFailedError if the caller is a guest."""
+    rows = list[DesktopRow]()
+
+    async def look(path: Path) -> None:
+        try:
+            rows.append({**await call_desktop(path, DESCRIBE, NoFields()), "answers": True})
+        except UsageError:  # the session is just ending
+            pass
+        except UnavailableError:
+            rows.append({"session": path.parent.name, "since": 0, "answers": False})
+
+    async with trio.open_nursery() as nursery:
+        for path in owner_sockets(home):
+            nursery.start_soon(look, path)
+    return sorted(rows, key=lambda row: (-row["since"], row["session"]))
+
+
+def owner_sockets(home: Home) -> list[Path]:
+    """Return the sockets of the shared desktops, including those that a killed process has left."""
+    return [folder / OWNER for folder in home.journals.directories() if (folder / OWNER).exists()]
+
+
+def find_owner_socket(home: Home, session: str, absent: str) -> Path:
+    """Return the socket of the session with this ID prefix. Raises UsageError, or NotFoundError with `absent`."""
+    if not is_id_prefix(session := session.strip().lower()):
+        raise UsageError("the session must be given by ID or ID prefix")
+    shared = {SessionId(bytes.fromhex(path.parent.name)): path for path in owner_sockets(home)}
+    return shared[resolve_prefix(session, shared, absent)]
 
 
 async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, None]:
@@ -106,7 +115,7 @@ async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, N
                     yield with_time(frame, time_of(frame) - began)
 
 
-async def _call_desktop(socket_path: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments) -> _Result:
+async def call_desktop(socket_path: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments) -> _Result:
     """Call a `share` process. Raise the call's error, or UsageError if the process has exited."""
     answer = b""
     with trio.move_on_after(ANSWER_S) as patience:

@@ -14,6 +14,7 @@ from typing import Final
 from consensus.ids import NodeId
 from node import value_parsers
 from node.admin_log.unlocked import offer_identity, offered_identity
+from node.console import Console, is_in_background
 from node.exits import CommandError, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
 from node.home.data_directory import Home, passphrase_file
@@ -80,6 +81,8 @@ def _read(name: str, what: str) -> bytes:
 
 def _prompt(question: str) -> list[bytes]:
     """Prompt for a passphrase, and return it both normalised and as typed."""
+    if is_in_background():  # the terminal is about to stop this process
+        Console().warn("lucid-node: a passphrase is needed: type fg to enter it, or use --passphrase-file")
     text = getpass.getpass(question)
     return list(dict.fromkeys([each.encode("utf-8", "surrogateescape") for each in (value_parsers.line(text), text)]))
 

@@ -1,6 +1,7 @@
 """The `share` command: record a desktop and stream it to guests. The owner grants permissions at the terminal."""
 
 import argparse
+from collections.abc import Callable
 from dataclasses import fields
 from functools import partial
 from pathlib import Path
@@ -18,6 +19,7 @@ from node.commands.options import CommandParser, SingleValue
 from node.console import Console
 from node.home.data_directory import Home
 from node.jobs.options import SHARE
+from node.runtime.detaching import detach
 from node.sharing.host.request import ADMISSIONS, INVITATION_S, ShareRequest
 from node.sharing.host.share import share
 from node.wallet.vault import Secrets
@@ -26,26 +28,40 @@ from pipeline.proofs.rights import RIGHT_NAMES, Right
 
 def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
+    is_attended = console.is_interactive and not (args.allow or console.as_json or args.detach)
     options = {field.name: getattr(args, field.name) for field in fields(ShareRequest)} | {
         "policy": policy_from_options(args, console),
         "allow": tuple(map(Right, args.allow or ())),
-        "admit": args.admit or ("ask" if console.is_interactive and not (args.allow or console.as_json) else "auto"),
+        "admit": args.admit or ("ask" if is_attended else "auto"),
+        # Without a terminal, nothing else shows that the owner's screen is being recorded.
+        "indicator": args.indicator or (args.detach and not (args.fresh or args.rdp)),
         "files": Path(args.files) if args.files else None,
     }
     request = ShareRequest(**options).resolve(home)
     secrets, is_new = open_or_create(home, args.passphrase_file, console)
+    if is_new and args.detach:
+        console.warn(BACK_UP_KEYS)
     try:
         if request.link:
             ask_once(home, console)
-        return run_share_request(request, home, console, secrets, actor=args.actor)
+        release = detach(console, home.log) if args.detach else None
+        return run_share_request(request, home, console, secrets, actor=args.actor, release=release)
     finally:
-        if is_new:
+        if is_new and not args.detach:
             console.warn(BACK_UP_KEYS)
 
 
-def run_share_request(request: ShareRequest, home: Home, console: Console, secrets: Secrets, *, actor: str) -> int:
+def run_share_request(
+    request: ShareRequest,
+    home: Home,
+    console: Console,
+    secrets: Secrets,
+    *,
+    actor: str,
+    release: Callable[[], None] | None = None,
+) -> int:
     """Share until the session ends, and return the exit code. The owner's commands are logged under `actor`."""
-    terminal = ShareTerminal(home, console, actor)
+    terminal = ShareTerminal(home, console, actor, release)
     on_invitation = partial(terminal.print_invitation, lasts_s=request.invitation_lasts)
     with terminal:
         result = trio.run(partial(share, home, secrets, request, on_invitation=on_invitation, observer=terminal))
@@ -60,12 +76,15 @@ def define_share(parser: CommandParser) -> None:
         "needs no running node, and creates the data directory if there is none. Otherwise prints an invitation, "
         "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
         "At a terminal you admit each guest and choose what they may do, and you can withdraw that at any time. "
-        "Type `help` while sharing to list the commands.",
+        "Type `help` while sharing to list the commands. `lucid-node shares` does the same from any terminal.",
+        "The programs of a fresh desktop run as you, in a sandbox that hides this machine's other processes and "
+        "Lucid's data directory, and in which `sudo` and `su` do not work.",
         examples=[
             "lucid-node share --link",
             "lucid-node share",
             "lucid-node share --window Firefox",
             "lucid-node share --fresh 1920x1080 --duration 1h",
+            "lucid-node share --link --fresh --detach --allow keyboard --allow mouse",
             "lucid-node share --policy office.policy --visit-lasts 30m",
         ],
     )
@@ -87,6 +106,15 @@ def define_share(parser: CommandParser) -> None:
         "(default size: that of the guest's window)",
     )
     parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
+    parser.add_argument(
+        "--no-sandbox",
+        action="store_true",
+        help="run the new desktop without its sandbox, to administer this machine; "
+        "a guest with the keyboard can then also run your `lucid-node` commands",
+    )
+    parser.add_argument(
+        "--detach", action="store_true", help="print the link, then keep sharing in the background, without a terminal"
+    )
     add_job_options(parser, SHARE)
     parser.add_argument(
         "--allow",
@@ -98,7 +126,7 @@ def define_share(parser: CommandParser) -> None:
         "--admit",
         choices=ADMISSIONS,
         help="ask: each guest waits until you admit them; auto: whoever has the link gets in "
-        "(default: ask at a terminal, unless you give --allow or --json)",
+        "(default: ask at a terminal, unless you give --allow, --json or --detach)",
     )
     parser.add_argument(
         "--for",

@@ -1,19 +1,19 @@
 """The terminal of `share`: reads the owner's commands and reports what guests do."""
 
+import signal
 import sys
 import termios
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 import trio
 
 from consensus.ids import NodeId, SessionId
+from node.commands.desktop.guest_text import STATES, format_code_question, print_invitation
 from node.commands.desktop.record_terminal import RecordTerminal, status_line
 from node.commands.logged import log_host_command
-from node.commands.qr import render_qr
-from node.console import Console, clock, format_time, size, span
+from node.console import Console, clock, format_time, is_in_background, size
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
@@ -44,37 +44,35 @@ end NODE         end a guest's visit, even if the guest is away
 again NODE       let a guest join later sessions without an invitation, for 30 days;
                  `again NODE 90` for 90 days (at most 730)
 Ctrl-C           end the session"""
-STATES: Final = {
-    GuestState.INVITED: "has not agreed to the recording",
-    GuestState.WAITING: "waits for you to admit them",
-    GuestState.ADMITTED: "admitted",
-    GuestState.AWAY: "away, can return",
-    GuestState.ENDED: "ended",
-}
+ELSEWHERE: Final = "To manage guests or end the session, use `lucid-node shares`."
+FOREGROUND_POLL_S: Final = 0.5
 
 
 class ShareTerminal(RecordTerminal, ShareObserver):
     """Prints the progress of a shared session, and lets the owner control it."""
 
-    def __init__(self, home: Home, console: Console, actor: str) -> None:
+    def __init__(self, home: Home, console: Console, actor: str, release: Callable[[], None] | None = None) -> None:
+        """Create the observer. A detached command passes the function that lets its caller go."""
         super().__init__(home, console)
+        self._release = release
         self._actor = actor
         self._names = PeerNames(home.names)
 
     def print_invitation(self, invitation: IssuedInvitation, lasts_s: float) -> None:
         """Print a link or an invitation with its QR code."""
         console, text = self._console, invitation.text
-        guest = f"one {'view-only ' if invitation.watches else ''}guest"
-        lifetime = span(1000 * lasts_s)
-        console.draw(partial(render_qr, text if invitation.is_link else text.upper()))
-        if invitation.is_link:
-            console.say(f"Link for {guest}, to be opened in Tor Browser within {lifetime}:", "", f"  {text}", "")
-        else:
-            console.say(f"Invitation for {guest}, valid for {lifetime}:", "", f"  lucid-node connect {text}", "")
+        print_invitation(console, text, is_link=invitation.is_link, watches=invitation.watches, lasts_ms=1000 * lasts_s)
         texts = {"link": text, "invitation": text} if invitation.is_link else {"invitation": text}
         console.result(
             {"session": invitation.session, **texts, "watches": invitation.watches, "expires": invitation.expires}
         )
+
+    def on_start(self, session: SessionId) -> None:
+        """Print the session's ID. A detached command has no keys that stop it."""
+        if self._release:
+            self._console.report(f"Recording session {session.hex()}", session=session)
+        else:
+            super().on_start(session)
 
     def say(self, message: str) -> None:
         """Print a sentence."""
@@ -119,12 +117,20 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Print the guests' rights, and read the owner's commands until cancelled."""
         grants = commands.desktop.grants
         rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
-        if grants.guest_list.asks:
+        if self._release or is_in_background():
+            rights = f"may use: {grants.describe()}" if grants.allowed else "can only watch"
+            entry = "Each guest waits until you admit them." if grants.guest_list.asks else f"Guests {rights}."
+            where = "" if self._release else " Commands can be typed here after `fg`."
+            self.say(f"{entry} {ELSEWHERE}{where}")
+        elif grants.guest_list.asks:
             self.say("Nobody sees this desktop until you admit them here; `help` lists the commands.")
         else:
             self.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
         if web_address.startswith("http"):
             self.say(f"You can also manage guests in the web UI: {web_address}remote")
+        if self._release:
+            self._release()
+            return
         prompt = _Prompt(commands, self._console, recorder, self._names)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(prompt.run)
@@ -184,7 +190,13 @@ class _Prompt:
         more = "" if guest.watches else f", `admit control{whom}`, `admit full{whom}` (with clipboard and files)"
         rights = desktop.grants.describe(guest.node) if desktop.grants.held(guest.node) else "watch only"
         self._console.say(guest.question)
-        self._console.say(f"  Type `admit{whom}` ({rights}){more} or `refuse{whom}`.")
+        if is_in_background():
+            short = guest.node.hex()[:6]
+            self._console.say(
+                f"  Run `lucid-node shares admit {short}` ({rights}) or `lucid-node shares refuse {short}`."
+            )
+        else:
+            self._console.say(f"  Type `admit{whom}` ({rights}){more} or `refuse{whom}`.")
         code = {"code": guest.link.code} if guest.link else {}
         self._console.result(
             {"session": desktop.opening.session, "guest": guest.node, "waiting": True, "name": guest.name, **code}
@@ -222,7 +234,7 @@ class _Prompt:
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # input that was typed ahead must not count as the answer
         say = self._console.warn if self._console.as_json else self._console.say
         if self._orders.desktop.grants.had_control:
-            say(f"{question.text} Guests' input is blocked. Type {question.code} to confirm, or press Enter to cancel.")
+            say(format_code_question(question.text, question.code))
         else:
             self._accepts_yes = question.number
             say(f"{question.text} [y/N]")
@@ -244,14 +256,25 @@ class _Prompt:
 
 
 async def _read_line() -> str:
-    """Return the next line; empty once the input has ended or the terminal is gone."""
+    """Return the next line; empty once the input has ended or the terminal is gone. In the background, wait."""
+    while True:
+        try:
+            return await trio.to_thread.run_sync(_read_without_stopping, abandon_on_cancel=True)
+        except UnicodeDecodeError:
+            return "?"
+        except OSError:
+            if not is_in_background():
+                return ""
+        await trio.sleep(FOREGROUND_POLL_S)
+
+
+def _read_without_stopping() -> str:
+    """Read a line. In the background this raises OSError, where SIGTTIN would stop the whole process."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTTIN])
     try:
-        line: str = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
-    except UnicodeDecodeError:
-        return "?"
-    except OSError:
-        return ""
-    return line
+        return sys.stdin.readline()
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def _describe_transfer(node: str, kind: str, fields: Mapping[str, object], count: int) -> str:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import trio
 
 from node.commands.options import SESSION_HELP, CommandParser
-from node.console import Console, format_count
+from node.console import Console, format_count, is_in_background
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 def ask_once(home: Home, console: Console) -> None:
     """Ask whether recordings get timestamps, and store the answer.
 
-    Do nothing without a terminal, with --json, in a network, or if the choice has been made.
+    Do nothing without a terminal, in the background, with --json, in a network, or if the choice has been made.
     """
     config = home.config()
-    if not (_is_undecided(home, config) and console.is_live and sys.stdin.isatty()):
+    if not (_is_undecided(home, config) and console.is_live and sys.stdin.isatty()) or is_in_background():
         return
     hosts = " and ".join(urlsplit(url).hostname or url for url in _authorities(config))
     console.say("Independent timestamps prove to others that a recording existed at a certain time.")

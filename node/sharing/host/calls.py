@@ -1,8 +1,8 @@
-"""Declarations of the calls that a shared session serves to the daemon on its own socket, and of one that it makes."""
+"""Declarations of the calls that a shared session serves on its own socket, and of one that it makes."""
 
 from typing import Final, NotRequired, TypedDict
 
-from node.control.declaration import DaemonCall, NoFields
+from node.control.declaration import DaemonCall, NoFields, Time
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 
 DESCRIBE: Final = DaemonCall("desk", NoFields, DesktopRow, "Describe the desktop and its guests.")
@@ -14,6 +14,26 @@ FILM: Final = DaemonCall(
     "Stream the video until the caller disconnects.",
     details="Each progress report has `data`: messages of the sharing protocol, in base64.",
 )
+
+
+class InvitationText(TypedDict):
+    """A link or an invitation that can still be used."""
+
+    invitation: str
+    link: NotRequired[str]
+    """The same text, if it is a link."""
+    watches: bool
+    expires: Time
+
+
+class InvitationTexts(TypedDict):
+    """The result of `invitations`."""
+
+    invitations: list[InvitationText]
+
+
+INVITATIONS: Final = DaemonCall("invitations", NoFields, InvitationTexts, "List the unused links or invitations.")
+"""Whoever reads a link can use it, so the daemon does not relay this call."""
 
 
 class _WebAddress(TypedDict):

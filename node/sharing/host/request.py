@@ -31,6 +31,8 @@ class ShareRequest:
     """Share a new virtual desktop of this size. With True, its size follows the guest's window."""
     rdp: bool = False
     """Share a new virtual desktop that also accepts RDP clients."""
+    no_sandbox: bool = False
+    """Let the programs of a virtual desktop see the machine's processes, use sudo and run the owner's commands."""
     monitor: str | None = None
     window: str | None = None
     """A title, a part of a title, an ID, or PICK_WINDOW."""
@@ -106,6 +108,8 @@ class ShareRequest:
             raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
         if self.rdp and (policy.covered or policy.applications or policy.zones):
             raise UsageError("windows and zones cannot be hidden from an RDP client: remove [screen] from the policy")
+        if self.no_sandbox and not self.is_virtual:
+            raise UsageError("only a new virtual desktop has a sandbox: add --fresh, or leave --no-sandbox out")
         if self.window and self.is_virtual:
             raise UsageError("a new virtual desktop has no window to choose yet: leave --window out")
 
@@ -120,6 +124,8 @@ class ShareRequest:
     def _check_audit(self, policy: Policy, *, has_audit: bool) -> None:
         if self.audit_files and not self.is_virtual:
             raise UsageError("opened files can only be traced on a new desktop: add --fresh, or use --audit-programs")
+        if self.audit_files and self.no_sandbox:
+            raise UsageError("opened files can only be traced in the sandbox: leave --no-sandbox or --audit-files out")
         if (self.audit_programs or self.audit_files) and not has_audit:
             raise UsageError(NEEDS_AUDIT)
         if policy.ends and not has_audit:

@@ -25,7 +25,7 @@ from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.files.shared_folder import SharedFiles
-from node.sharing.host.calls import ADDRESSES
+from node.sharing.host.calls import ADDRESSES, InvitationText
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.host_commands import HostCommandHandler
 from node.sharing.host.link_offer import LinkOffer
@@ -201,7 +201,9 @@ class SharingHost:
             await nursery.start(accept_guests, self._reconnect.serve, folder / AGAIN)
             nursery.start_soon(self._publish_address)
         is_window = bool(context.request.window)
-        await nursery.start(serve_owner, context.home, self._commands, folder / OWNER, context.display.name, is_window)
+        await nursery.start(
+            serve_owner, context.home, self._commands, folder / OWNER, context.display.name, is_window, self._unused
+        )
         nursery.start_soon(self._reconnect.watch, desktop.end)
         nursery.start_soon(desktop.monitor_guests)
         nursery.start_soon(desktop.share_clipboard, self._files.set_copied_image)
@@ -263,10 +265,21 @@ class SharingHost:
     def _invite(self, role: Role) -> str:
         """Create a link or an invitation for the owner to pass on, and return its text."""
         secret, expires = self._create_secret(role)
-        text = self._links.link(secret) if self._links else self._invitation(secret, expires).text()
+        text = self._text(secret, expires)
         is_link, watches = self._links is not None, role is Role.OBSERVER
         self._context.on_invitation(IssuedInvitation(self._opening.session, text, is_link, watches, expires))
         return text
+
+    def _text(self, secret: bytes, expires: Millis) -> str:
+        return self._links.link(secret) if self._links else self._invitation(secret, expires).text()
+
+    def _unused(self) -> list[InvitationText]:
+        rows = list[InvitationText]()
+        for secret, unused in self._desktop.guest_list.unused(self._desktop.now()).items():
+            text = self._text(secret, Millis(unused["expires"]))
+            row = InvitationText(invitation=text, watches=unused["watches"], expires=unused["expires"])
+            rows.append({**row, "link": text} if self._links else row)
+        return rows
 
     def _readmit(self, role: Role, node: NodeId) -> Invitation:
         """Create an invitation that is tied to a node, so that ending the node's visit revokes it even if unused."""

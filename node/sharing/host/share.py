@@ -111,8 +111,11 @@ async def _open_display(
         name = resizer.display
     if (request.sound or home.config().sound) == "desktop":
         await stack.enter_async_context(virtual_speaker())
-    trace = DesktopTrace(files=request.audit_files) if request.audit_programs or request.audit_files else None
-    desktop = fresh_desktop(name, home.path, observer.warn, maximised=resizer is not None, trace=trace)
+    is_traced = (request.audit_programs or request.audit_files) and not request.no_sandbox
+    trace = DesktopTrace(files=request.audit_files) if is_traced else None
+    desktop = fresh_desktop(
+        name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=not request.no_sandbox
+    )
     trace = await stack.enter_async_context(desktop)
     observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
     return SharedDisplay(name, rdp, resizer, trace)

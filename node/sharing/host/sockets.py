@@ -14,7 +14,7 @@ from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.serving import ConnectionServer
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
-from node.sharing.host.calls import DESCRIBE, FILM, OBEY
+from node.sharing.host.calls import DESCRIBE, FILM, INVITATIONS, OBEY, InvitationText, InvitationTexts
 from node.sharing.host.host_commands import HostCommandHandler, command_from_args
 from node.sharing.protocol import GUESTS_MAX
 
@@ -51,16 +51,20 @@ async def serve_owner(
     path: Path,
     display: str,
     is_window: bool,
+    unused: Callable[[], list[InvitationText]],
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
-    """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
+    """Serve the control socket for `lucid-node shares`, and for the daemon, which relays the web UI's commands."""
 
     async def describe(_request: Request[NoFields]) -> DesktopRow:
         return {**commands.to_json(), "display": display, "window": is_window}
 
     async def obey(request: Request[DeskArguments]) -> DeskResult:
         return await commands.execute(command_from_args(request.args), is_relayed=True)
+
+    async def invitations(_request: Request[NoFields]) -> InvitationTexts:
+        return {"invitations": unused()}
 
     async def film(request: Request[NoFields]) -> NoFields:
         await commands.desktop.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
@@ -69,5 +73,6 @@ async def serve_owner(
     control = ControlServer(home.path, folder=path)
     control.register(DESCRIBE, describe)
     control.register(OBEY, obey)
+    control.register(INVITATIONS, invitations)
     control.register(FILM, film)
     await control.serve(task_status=task_status)

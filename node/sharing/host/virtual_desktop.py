@@ -4,11 +4,13 @@
 
 The kernel ends everything in the sandbox together with this process, even if it is killed. Lucid's processes, the
 node's data directory and the services of the owner's own session are invisible from inside. Programs run as the owner
-and can access the owner's files.
+and can access the owner's files, but `sudo` does not work. The control sockets of all data directories refuse them
+(node/control/guest_processes).
 """
 
 import os
 import shutil
+import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -18,7 +20,9 @@ import trio
 from Xlib import X
 from Xlib.protocol.event import ClientMessage
 
+from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
+from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from pipeline.child import child
 from pipeline.sources.activity.audit_trace import DesktopTrace
@@ -34,6 +38,7 @@ TERMINALS: Final = (
 )
 BACKGROUND: Final = 0x2F4F6F
 """The colour of the empty desktop. A black one would be taken for a screen that is switched off."""
+HINT: Final = "Click the right mouse button to open a terminal or another program."
 OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
 RUNTIME: Final = "/run/user"
 FORBIDDEN: Final = (
@@ -44,8 +49,17 @@ NOT_TRACED: Final = (
     "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
     "Tracing needs a system that allows ptrace, and these packages: apt-get install strace bubblewrap"
 )
+NO_SANDBOX: Final = (
+    "This desktop has no sandbox: a guest with the keyboard can read this node's files, run your `lucid-node shares` "
+    "commands and start programs that outlive the session."
+)
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
+_ADOPT_ORPHANS: Final = (
+    "import ctypes, os, signal, sys; ctypes.CDLL(None).prctl(36, 1, 0, 0, 0); "
+    "signal.signal(signal.SIGPIPE, signal.SIG_DFL); os.execvp(sys.argv[1], sys.argv[1:])"
+)
+"""Runs a command with PR_SET_CHILD_SUBREAPER, so that it stays the ancestor of every program that it starts."""
 _DESKTOP: Final = """
 while kill -0 "$PPID" 2>/dev/null; do
     case $1 in
@@ -62,7 +76,13 @@ It stops once its parent is gone, because without a sandbox nothing else would e
 
 @asynccontextmanager
 async def fresh_desktop(
-    display: str, home: Path, warn: Callable[[str], None], *, maximised: bool = False, trace: DesktopTrace | None = None
+    display: str,
+    home: Path,
+    warn: Callable[[str], None],
+    *,
+    maximised: bool = False,
+    trace: DesktopTrace | None = None,
+    sandboxed: bool = True,
 ) -> AsyncIterator[DesktopTrace | None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
@@ -74,13 +94,7 @@ async def fresh_desktop(
     )
     if manager is None or terminal is None:
         raise UnavailableError("a fresh desktop needs a window manager and a terminal: apt-get install openbox xterm")
-    wall = _sandbox_command(home)
-    if not await _can_sandbox(wall):
-        warn(
-            "Programs that guests start on this desktop may outlive it and can access this node's files: "
-            + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
-        )
-        wall = []
+    wall = await _choose_sandbox(home, warn, is_wanted=sandboxed)
     if trace is not None and not (wall and await _can_sandbox([*trace.command(), *wall])):
         warn(NOT_TRACED)
         trace = None
@@ -88,7 +102,8 @@ async def fresh_desktop(
     clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
     begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
     await trio.to_thread.run_sync(_paint, display)
-    session = [*wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]
+    session = [*bus, "sh", "-c", _DESKTOP, FRESH_DESKTOP if sandboxed else "sh", manager, terminal]
+    session = [*(wall or [sys.executable, "-I", "-c", _ADOPT_ORPHANS]), *session]
     running = child([*begin, *session]) if trace is None else _traced([*begin, *trace.command(), *session], trace)
     async with running, bare_nursery() as nursery:
         if maximised:
@@ -137,12 +152,33 @@ def _maximise_first_window(display: str) -> bool:
 
 
 def _paint(display: str) -> None:
-    connection = open_display(display)
-    root = connection.screen().root
-    root.change_attributes(background_pixel=BACKGROUND)
-    root.clear_area()
-    connection.sync()
-    connection.close()
+    """Paint the empty desktop, with a hint for a guest who has closed the last window."""
+    with closing(open_display(display)) as connection:
+        screen = connection.screen()
+        width, height = screen.width_in_pixels, screen.height_in_pixels
+        picture = screen.root.create_pixmap(width, height, screen.root_depth)
+        picture.fill_rectangle(picture.create_gc(foreground=BACKGROUND), 0, 0, width, height)
+        pen = picture.create_gc(foreground=screen.white_pixel)
+        if font := connection.open_font("10x20"):  # otherwise the server's small built-in font is used
+            pen.change(font=font)
+        picture.draw_text(pen, 24, 40, HINT)
+        screen.root.change_attributes(background_pixmap=picture)
+        screen.root.clear_area()
+        connection.sync()
+
+
+async def _choose_sandbox(home: Path, warn: Callable[[str], None], *, is_wanted: bool) -> list[str]:
+    """Return the command prefix for the sandbox. If there is none, warn and return an empty one."""
+    if not is_wanted:
+        warn(NO_SANDBOX)
+        return []
+    if await _can_sandbox(wall := _sandbox_command(home)):
+        return wall
+    warn(
+        "Programs that guests start on this desktop may outlive it and can access this node's files: "
+        + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
+    )
+    return []
 
 
 def _sandbox_command(home: Path) -> list[str]:
@@ -150,7 +186,13 @@ def _sandbox_command(home: Path) -> list[str]:
     wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
     if os.path.isdir(RUNTIME):
         wall += ["--tmpfs", RUNTIME, "--perms", "0700", "--dir", f"{RUNTIME}/{os.getuid()}"]
-    return [*wall, "--tmpfs", str(home.resolve()), "--"]
+    homes = [Home(home), Home(Path(os.path.expanduser("~/.lucid")))]
+    # The directories with sockets may be symbolic links to another disk.
+    folders = {
+        path.resolve() for each in homes for path in (each.path, each.journals.path, each.jobs) if os.path.isdir(path)
+    }
+    outermost = sorted(folder for folder in folders if folders.isdisjoint(folder.parents))
+    return [*wall, *(part for folder in outermost for part in ("--tmpfs", str(folder))), "--"]
 
 
 async def _can_sandbox(wall: Sequence[str]) -> bool:

@@ -51,6 +51,8 @@ async def test_invitation_for_a_returning_guest_is_tied_to_the_node_and_ends_wit
     host = SharingHost(context, Recorder(), OPENING, tmp_path, Devices(NoInputInjector(), unused, {}))
     guest, stranger = NodeId(KEYS[1].public), NodeId(KEYS[2].public)
     secret = host._readmit(Role.CLIENT, guest).secret
+    text = host._invite(Role.OBSERVER)
+    assert [(row["invitation"], row["watches"]) for row in host._unused()] == [(text, True)]
     assert host._desktop.redeem(secret, guest).is_approved
     with pytest.raises(GuestRefusedError):
         host._desktop.redeem(secret, stranger)

@@ -4,16 +4,22 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
+from Xlib import X
 
+from node.control.client import ask
+from node.control.server import FROM_GUEST, ControlServer
 from node.exits import UnavailableError
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.host import virtual_desktop
 from node.sharing.host.virtual_desktop import fresh_desktop
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
+from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
 
@@ -92,6 +98,53 @@ async def test_terminal_pastes_the_clipboard(shortcut: str, tmp_path: Path) -> N
         await awaited("the pasted command's effect", paste)
         nursery.cancel_scope.cancel()
         clipboard.close()
+
+
+CALLER = """
+import sys
+from pathlib import Path
+from node.control.client import ask
+outcomes = [str(len([*Path(sys.argv[1]).iterdir()]))]
+try:
+    outcomes.append(ask(Path(sys.argv[2]), "call")["answer"])
+except Exception as error:
+    outcomes.append(str(error))
+Path(sys.argv[3]).write_text("\\n".join(outcomes))
+"""
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("case", ["sandbox", "no bubblewrap", "no sandbox"])
+async def test_guest_cannot_reach_control_sockets_unless_the_owner_chose_that(
+    case: str, walls: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, journals, other, outcome = (tmp_path / name for name in ("home", "disk", "other", "outcome"))
+    for folder in (home, journals / "session", other):
+        folder.mkdir(parents=True)
+    (home / "journals").symlink_to(journals)
+    (tmp_path / "caller.py").write_text(CALLER)
+    # The caller has neither the desktop's environment nor its parent.
+    caller = f"env -i PYTHONPATH={Path.cwd()} {sys.executable} {tmp_path}/caller.py {journals} {other} {outcome}"
+    monkeypatch.setattr(virtual_desktop, "TERMINALS", [f"setsid --fork {caller}"])
+    if case == "no bubblewrap":
+        monkeypatch.setattr(virtual_desktop, "_sandbox_command", lambda _home: ["missing-bwrap"])
+
+    async def answer(_request: object) -> dict[str, str]:
+        return {"answer": "obeyed"}
+
+    control, warnings = ControlServer(other), list[str]()
+    control.add("call", answer)
+    async with virtual_display(640, 400) as display, trio.open_nursery() as nursery:
+        await nursery.start(control.serve)
+        async with fresh_desktop(display, home, warnings.append, sandboxed=case != "no sandbox"):
+            said = await awaited("the caller's outcome", lambda: outcome.exists() and outcome.read_text())
+            assert await trio.to_thread.run_sync(ask, other, "call") == {"answer": "obeyed"}
+            with closing(open_display(display)) as connection:
+                pixels = connection.screen().root.get_image(0, 20, 640, 30, X.ZPixmap, 0xFFFFFF).data
+            assert b"\xff\xff\xff" in pixels, "an empty desktop shows a hint"
+        nursery.cancel_scope.cancel()
+    assert said.split("\n") == ["0" if case == "sandbox" else "1", "obeyed" if case == "no sandbox" else FROM_GUEST]
+    assert len(warnings) == (case != "sandbox")
 
 
 async def _next(heard: trio.lowlevel.FdStream) -> bytes:
