@@ -281,7 +281,9 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                 )
             async with program(guest.home.path, "connect", invitation, "--no-browser") as again:
                 await page.show((await again.until("The desktop is at ")).split()[-1])
-                assert "already used" in await wait_for_script(page, "return lucid.isOver && $('state').textContent")
+                assert "ended your visit" in await wait_for_script(
+                    page, "return lucid.isOver && $('state').textContent"
+                )
             assert received.read_text() == "grüß €\n\x16von hier"
             assert await sharing.interrupt() == 0
         verdict = await typed(owner.home.path, "verify", "last")
