@@ -189,3 +189,12 @@ async def test_the_web_names_who_released_a_hold(recorded: str, home: Path) -> N
         ("case 7", "token:bot", "settled"),
         ("case 8", "token:bot", ""),
     ]
+
+
+def test_further_lines_of_a_note_are_indented(
+    recorded: str, typed: Typed, home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert typed("note", recorded, "first\nsecond")[0] == 0
+    assert main(["--home", str(home), "sessions"]) == 0
+    first, second = (line for line in capsys.readouterr().out.splitlines() if line.endswith(("first", "second")))
+    assert second == " " * first.index("first") + "second"

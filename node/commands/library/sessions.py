@@ -170,7 +170,9 @@ def _annotation_lines(row: ListedSession) -> Iterator[str]:
     for hold in row["released_holds"] or ():
         yield f"  {_format_released_hold(hold)}"
     for note in row["notes"] or ():
-        yield f"  note  {format_time(Millis(note['at']))}  {note['text']}"
+        first, *rest = note["text"].split("\n")
+        yield f"  note  {format_time(Millis(note['at']))}  {first}"
+        yield from (" " * 33 + line for line in rest)
 
 
 def _format_released_hold(hold: SessionHoldRelease) -> str:

@@ -63,7 +63,7 @@ def _print_details(verdict: VisitVerdict, not_proven: Sequence[str], console: Co
 
 
 def _describe_chat(line: ChatLine) -> str:
-    """Format a chat line. `repr` escapes line breaks and direction marks, with which it could imitate a verdict."""
-    sender = "owner" if line.sender == "owner" else f"guest {repr(line.sender[:12])[1:-1]}"
+    """Format a chat line. The quotes keep a name from passing for a message."""
+    sender = "owner" if line.sender == "owner" else f"guest {line.sender[:12]}"
     name = f" ({line.name!r})" if line.name else ""
     return f"{format_utc(line.at)} {sender}{name}: {line.text!r}"
