@@ -325,7 +325,7 @@ async def enter_link(window, text):
 def set_policy(desk, key):
     policy = parse_policy(b'[rights]\nmay = "keyboard, mouse"\n', "policy")
     desk.opening = replace(desk.opening, policy=digest("policy", desk.opening.network, pack(policy)))
-    desk.policy = policy
+    desk.grants.policy = policy
     desk.signed = sign_policy(policy, key, desk.opening.network)
 
 
@@ -362,4 +362,4 @@ async def test_link_stays_unused_if_the_browser_has_no_decoder(tmp_path):
     async with visiting(tmp_path, WITHOUT_WASM | {"media.mediasource.enabled": False}) as guest:
         await guest.window.page.show(guest.stage.link().text())
         await guest.window.page.says("Change the level to “Standard”")
-        assert len(guest.stage.desk.invitations.unused(Millis(guest.stage.now))) == 1
+        assert len(guest.stage.desk.guest_list.unused(Millis(guest.stage.now))) == 1
