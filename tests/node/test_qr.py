@@ -1,10 +1,14 @@
 """A QR code in a terminal shows exactly the code's modules, and is omitted if the terminal is too narrow."""
 
 import re
+import sys
 
+import pytest
 import segno
 
+from node.commands.desktop.guest_text import print_invitation
 from node.commands.qr import QUIET, render_qr
+from node.console import Console
 
 
 def test_rendering_matches_code_module_by_module() -> None:
@@ -26,3 +30,16 @@ def test_rendering_matches_code_module_by_module() -> None:
 def test_text_too_large_for_terminal_or_qr_code_is_not_rendered() -> None:
     assert render_qr("A" * 100, 20) is None
     assert render_qr("A" * 5000, 1000) is None
+
+
+@pytest.mark.parametrize(("lines", "is_drawn"), [(24, False), (40, True)])
+def test_a_links_code_is_drawn_only_if_it_stays_in_the_window(lines, is_drawn, monkeypatch, capsys):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("LINES", str(lines))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    console = Console(as_json=False, out=sys.stdout, err=sys.stderr)
+    print_invitation(console, "http://" + "a" * 116, is_link=True, watches=False, lasts_ms=3_600_000)
+    printed = capsys.readouterr().out
+    assert ("█" in printed, "shares link" in printed) == (is_drawn, not is_drawn)
+    assert printed.count("\n") < lines
+    assert "within 60 minutes" in printed

@@ -57,10 +57,11 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         self._release = release
         self._actor = actor
         self._names = PeerNames(home.names)
+        self._shared: SessionId | None = None
 
     def print_invitation(self, invitation: IssuedInvitation, lasts_s: float) -> None:
         """Print a link or an invitation with its QR code."""
-        console, text = self._console, invitation.text
+        console, text, self._shared = self._console, invitation.text, invitation.session
         print_invitation(console, text, is_link=invitation.is_link, watches=invitation.watches, lasts_ms=1000 * lasts_s)
         texts = {"link": text, "invitation": text} if invitation.is_link else {"invitation": text}
         console.result(
@@ -82,6 +83,8 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Print what a guest did. A request names the terminal's commands, so the web UI does not get it."""
         if sentence := describe_event(kind, fields, self._names):
             (self._console.say if kind == "ask" else self._console.report)(sentence)
+        if kind == "reused" and self._console.as_json:
+            self._console.result({"session": self._shared, "reused": fields["node"]})
 
     def on_command(self, session: SessionId, command: HostCommand, has_succeeded: bool) -> None:
         """Write the command to the administrative log."""

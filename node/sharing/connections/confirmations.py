@@ -17,8 +17,6 @@ from node.sharing.protocol import DIALOG_S
 T = TypeVar("T")
 DRAIN_S: Final = 0.3
 """Time for keys and clicks that were already injected to reach their application."""
-ANSWER_S: Final = 60.0
-"""How long a guest's request may block the input of all guests. The request stays open afterwards."""
 CODE_DIGITS: Final = 4
 
 

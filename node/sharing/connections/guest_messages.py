@@ -95,7 +95,7 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
             desktop.chat.post(guest, text)
         case SharingMessageKind.RESIZE if desktop.resize and not desktop.grants.is_paused:
             size = parse_fields(message, width=int, height=int)
-            if guest is next((other for other in desktop.guests if not other.watches), None):
+            if guest is next((other for other in desktop.recipients(GuestChannel.VIDEO) if not other.watches), None):
                 desktop.resize(size["width"], size["height"])
         case SharingMessageKind.POINT if _may(desktop, guest, GuestChannel.POINTER):
             _point(desktop, guest, message)

@@ -33,7 +33,7 @@ class ShareResult:
 
     recording: RecordResult
     guests: tuple[NodeId, ...]
-    """The guests and observers who agreed to the recording."""
+    """The guests and observers who agreed to the recording and came in."""
 
     @property
     def session(self) -> SessionId:

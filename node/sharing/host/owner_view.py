@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import NodeId
 from node.exits import CommandError
-from node.sharing.connections.confirmations import ANSWER_S, DRAIN_S
+from node.sharing.connections.confirmations import DRAIN_S
 from node.sharing.connections.guest_list import GuestState, ListedGuest
 from node.sharing.connections.guest_rights import Level
 from node.sharing.connections.guests import Guest
@@ -19,6 +19,8 @@ from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDeskto
 from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Pointer, SharedArea
 from pipeline.proofs.rights import CONTROL, Right
 
+ANSWER_S: Final = 60.0
+"""How long a question may block the input of all guests. It stays open at the terminal afterwards."""
 NO_INDICATOR: Final = "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes."
 NO_MARKERS: Final = "This desktop cannot show where a guest points: ask them to describe the place."
 REUSED: Final = "Someone tried a link that was already used. If that was your guest, someone else has their link."
