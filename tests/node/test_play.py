@@ -123,6 +123,11 @@ def test_bundle_for_a_key_opens_only_with_that_key(folder: Path, sessions: dict[
     assert typed("play", "plain.tar", "--out", "owner.mp4", *OWNER)[0] == 0
 
 
+def test_passphrase_without_playable_is_ignored_with_a_warning(folder: Path, sessions: dict[str, str]) -> None:
+    code, _, stderr = typed("export", sessions["new"], "--playable-passphrase-file", "own", "--out", "ignored.tar")
+    assert (code, "is ignored" in stderr, (folder / "ignored.tar").exists()) == (0, True, True)
+
+
 def test_vault_passphrase_is_refused_for_playable_bundle(folder: Path, sessions: dict[str, str]) -> None:
     given = ("--playable-passphrase-file", "own")
     code, _, stderr = typed("export", sessions["new"], "--playable", *given, "--out", "no.tar", *OWNER)

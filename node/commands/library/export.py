@@ -15,6 +15,9 @@ from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 
 def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
+    has_passphrase = args.playable and not args.to
+    if args.playable_passphrase_file is not None and not has_passphrase:  # released scripts may pass it always
+        console.warn("--playable-passphrase-file is ignored: it applies only with --playable, and without --to.")
     request = ExportRequest(
         args.session,
         args.out,
@@ -24,7 +27,7 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
         page="embedded" if args.in_page else "beside" if args.page else None,
         may_split=console.is_interactive,  # a script expects one file, and would send a page without its bundle
         playable=args.playable,
-        playable_passphrase_file=args.playable_passphrase_file,
+        playable_passphrase_file=args.playable_passphrase_file if has_passphrase else None,
         recipients=tuple(args.to or ()),
         passphrase_file=args.passphrase_file,
     )
