@@ -188,7 +188,8 @@ async def test_guest_cannot_gain_rights_through_owners_terminal(folder):
         virtual_display(640, 360) as display,
         window_manager(display),
     ):
-        words = " ".join(one for one in command(owner, ["share", "--display", display]) if one != "--json")
+        sharing = command(owner, ["share", "--display", display, "--admit", "auto"])
+        words = " ".join(one for one in sharing if one != "--json")
         shell = ["script", "-qfc", f"echo pid $$; exec {words}", str(log)]
         async with child(["xterm", "-display", display, "-maximized", "-e", *shell]):
             pid, invitation = int(await shown(r"pid (\d+)")), await shown(r"lucid-node connect (\S+)\s")
