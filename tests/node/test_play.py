@@ -124,7 +124,9 @@ def test_bundle_for_a_key_opens_only_with_that_key(folder: Path, sessions: dict[
 
 
 def test_passphrase_without_playable_is_ignored_with_a_warning(folder: Path, sessions: dict[str, str]) -> None:
-    code, _, stderr = typed("export", sessions["new"], "--playable-passphrase-file", "own", "--out", "ignored.tar")
+    code, _, stderr = typed(
+        "export", sessions["new"], "--playable-passphrase-file", "own", "--out", "ignored.tar", *OWNER
+    )
     assert (code, "is ignored" in stderr, (folder / "ignored.tar").exists()) == (0, True, True)
 
 
