@@ -14,6 +14,7 @@ Measures".
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 
 from consensus.ids import Millis, NodeId
 from node.overlay.machine import Action, Channel, Noted, Send
@@ -43,29 +44,20 @@ class _Share:
         self.unwanted: dict[bytes, Millis] = {}  # expiry by message ID, oldest first
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class LazyPush:
     """The state for advertising gossip messages by ID (IHAVE) and requesting missed ones (IWANT)."""
 
-    def __init__(
-        self,
-        me: NodeId,
-        limits: GossipLimits,
-        thresholds: ScoreLimits,
-        scores: Scores,
-        authors: Authors,
-        seen: SeenCache,
-        cache: Cache,
-    ) -> None:
-        self._me = me
-        self._limits = limits
-        self._thresholds = thresholds
-        self._scores = scores
-        self._authors = authors
-        self._seen = seen
-        self._cache = cache
-        self._shares: dict[NodeId, _Share] = {}
-        self._promises: dict[bytes, list[NodeId]] = {}
-        self._due: deque[tuple[Millis, bytes, NodeId]] = deque()
+    _me: NodeId
+    _limits: GossipLimits
+    _thresholds: ScoreLimits
+    _scores: Scores
+    _authors: Authors
+    _seen: SeenCache
+    _cache: Cache
+    _shares: dict[NodeId, _Share] = field(default_factory=dict, init=False)
+    _promises: dict[bytes, list[NodeId]] = field(default_factory=dict, init=False)
+    _due: deque[tuple[Millis, bytes, NodeId]] = field(default_factory=deque, init=False)
 
     @property
     def waiting(self) -> bool:

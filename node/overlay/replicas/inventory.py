@@ -1,6 +1,7 @@
 """Read-only queries about replication for the host: the holders of each chunk, and the replicas stored here."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
@@ -45,26 +46,17 @@ class ReplicaEvidence(NamedTuple):
     deposit_signature: bytes
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Inventory:
     """A read-only view of one node's chunk records, replica transfers and known storage nodes."""
 
-    def __init__(
-        self,
-        me: NodeId,
-        network: Network,
-        custodies: CustodyTable,
-        placing: PlacementJobs,
-        taking: OfferHandler,
-        register: PlacementRegistry,
-        receipt_of: Callable[[Custody], SignedReceipt | None],
-    ) -> None:
-        self._me = me
-        self._network = network
-        self._receipt_of = receipt_of
-        self._custodies = custodies
-        self._placing = placing
-        self._taking = taking
-        self._register = register
+    _me: NodeId
+    _network: Network
+    _custodies: CustodyTable
+    _placing: PlacementJobs
+    _taking: OfferHandler
+    _register: PlacementRegistry
+    _receipt_of: Callable[[Custody], SignedReceipt | None]
 
     def deposit(self, chunk: Digest) -> Deposit | None:
         """Return the owner's storage request (deposit) for a chunk, or None if this node neither owns nor holds it."""

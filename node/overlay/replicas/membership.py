@@ -4,6 +4,7 @@ Source: docs/protocol.md §4.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
@@ -23,34 +24,21 @@ from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.withdrawal import Withdrawals
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Membership:
     """Records which nodes store each chunk. `on_admitted` is called for each, with whether we placed that replica."""
 
-    def __init__(
-        self,
-        me: NodeId,
-        network: Network,
-        limits: ReplicateLimits,
-        verify: Verify,
-        custodies: CustodyTable,
-        register: PlacementRegistry,
-        watch: ChallengeScheduler,
-        placing: PlacementJobs,
-        repairs: Repairs,
-        withdrawals: Withdrawals,
-        on_admitted: Callable[[Custody, bool], list[Action]],
-    ) -> None:
-        self._me = me
-        self._network = network
-        self._limits = limits
-        self._verify = verify
-        self._custodies = custodies
-        self._register = register
-        self._watch = watch
-        self._placing = placing
-        self._repairs = repairs
-        self._withdrawals = withdrawals
-        self._on_admitted = on_admitted
+    _me: NodeId
+    _network: Network
+    _limits: ReplicateLimits
+    _verify: Verify
+    _custodies: CustodyTable
+    _register: PlacementRegistry
+    _watch: ChallengeScheduler
+    _placing: PlacementJobs
+    _repairs: Repairs
+    _withdrawals: Withdrawals
+    _on_admitted: Callable[[Custody, bool], list[Action]]
 
     def _is_signed(self, receipt: Receipt, signed: SignedReceipt) -> bool:
         return self._verify(receipt.holder, signed.signature, domain("receipt", self._network) + signed.packed)

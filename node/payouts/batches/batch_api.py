@@ -6,6 +6,7 @@ Batches are received as file descriptors and returned in base64. A batch of 10,0
 import os
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -120,20 +121,14 @@ class PayoutPauseApi:
         return {"paused": pause, "changed": changed}
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class BatchApi:
     """The daemon calls that prepare, review and send batches. `signers` returns the treasury's current signers."""
 
-    def __init__(
-        self,
-        network: Network,
-        preparing: BatchBuilder,
-        disbursing: PayoutSender,
-        signers: Callable[[], Awaitable[Collection[Address]]],
-    ) -> None:
-        self._network = network
-        self._preparing = preparing
-        self._disbursing = disbursing
-        self._signers = signers
+    _network: Network
+    _preparing: BatchBuilder
+    _disbursing: PayoutSender
+    _signers: Callable[[], Awaitable[Collection[Address]]]
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

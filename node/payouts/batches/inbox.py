@@ -9,6 +9,7 @@ batches are deleted.
 
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -89,23 +90,16 @@ def incomplete_periods(folder: Path, now: Millis) -> WaitingPeriods:
     return periods
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class BatchInbox:
     """The payout batches that await signatures on this node. `signers` returns the treasury's current signers."""
 
-    def __init__(
-        self,
-        folder: Path,
-        network: Network,
-        payouts: Payouts,
-        signers: Callable[[], Awaitable[Collection[Address]]],
-        now: Callable[[], Millis],
-    ) -> None:
-        self._folder = folder
-        self._network = network
-        self._payouts = payouts
-        self._signers = signers
-        self._now = now
-        self._one = trio.Lock()
+    _folder: Path
+    _network: Network
+    _payouts: Payouts
+    _signers: Callable[[], Awaitable[Collection[Address]]]
+    _now: Callable[[], Millis]
+    _one: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     async def take(self, file: BatchFile) -> WaitingBatch:
         """Store a batch, merged with the signatures already here. Raises CheckFailedError or UnavailableError."""

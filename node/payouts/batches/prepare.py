@@ -4,7 +4,7 @@ A reviewer calculates the period independently from TRON and the chain, and reje
 """
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, Protocol
 
 from consensus.ids import Address, Millis, Network
@@ -70,24 +70,16 @@ class PreparedBatch(NamedTuple):
     """The payments that are left for later because of their recipients' requests."""
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class BatchBuilder:
     """The service that builds payout batches from this node's payrolls, and verifies batches built by other nodes."""
 
-    def __init__(
-        self,
-        network: Network,
-        payouts: Payouts,
-        lists: PayrollSource,
-        tron: TronViews,
-        now: Callable[[], Millis],
-        requests: RequestRules | None = None,
-    ) -> None:
-        self._network = network
-        self._payouts = payouts
-        self._lists = lists
-        self._tron = tron
-        self._now = now
-        self._requests = requests
+    _network: Network
+    _payouts: Payouts
+    _lists: PayrollSource
+    _tron: TronViews
+    _now: Callable[[], Millis]
+    _requests: RequestRules | None = None
 
     async def prepare(
         self, period: int, trx_price: int, wishes: Mapping[Address, PayoutAddress], skip: Collection[Address] = ()

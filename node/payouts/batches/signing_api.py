@@ -7,6 +7,7 @@ nodes: nodes that are offline receive the additions later.
 
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -32,6 +33,7 @@ LASTS_S: Final = 30 * 86_400
 """How long a KYC attestation is valid."""
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class SigningApi:
     """The daemon calls that attest and sign payout batches.
 
@@ -39,21 +41,12 @@ class SigningApi:
     the compliance key is the one in the network file.
     """
 
-    def __init__(
-        self,
-        payouts: Payouts,
-        preparing: BatchBuilder,
-        passing: SignatureExchange,
-        signers: Callable[[], Awaitable[Collection[Address]]],
-        keys: Mapping[Address, bytes],
-        tracker: RouterKeyTracker | None = None,
-    ) -> None:
-        self._payouts = payouts
-        self._preparing = preparing
-        self._passing = passing
-        self._signers = signers
-        self._keys = keys
-        self._tracker = tracker
+    _payouts: Payouts
+    _preparing: BatchBuilder
+    _passing: SignatureExchange
+    _signers: Callable[[], Awaitable[Collection[Address]]]
+    _keys: Mapping[Address, bytes]
+    _tracker: RouterKeyTracker | None = None
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

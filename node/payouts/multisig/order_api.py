@@ -4,6 +4,7 @@ A reviewer plans the order's request itself, and accepts only transactions that 
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 import trio
@@ -77,23 +78,16 @@ def write_transactions(transactions: Sequence[SignedTransaction]) -> list[order_
     return [{"raw_data_hex": raw.hex(), "signature": [one.hex() for one in signed]} for raw, signed in transactions]
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class TreasuryOrderApi:
     """The daemon calls for treasury orders. `signers` returns the treasury's current signers."""
 
-    def __init__(
-        self,
-        payouts: Payouts,
-        planner: OrderPlanner,
-        tron: Tron,
-        outbox: TronOutbox,
-        signers: Callable[[], Awaitable[Collection[Address]]],
-    ) -> None:
-        self._payouts = payouts
-        self._planner = planner
-        self._tron = tron
-        self._outbox = outbox
-        self._signers = signers
-        self._sending = trio.Lock()
+    _payouts: Payouts
+    _planner: OrderPlanner
+    _tron: Tron
+    _outbox: TronOutbox
+    _signers: Callable[[], Awaitable[Collection[Address]]]
+    _sending: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

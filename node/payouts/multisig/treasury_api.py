@@ -1,6 +1,7 @@
 """Handlers that compare the treasury's signers with the elected ones, and send externally signed TRON transactions."""
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 from typing import Final
 
 from consensus.encoding import MalformedError
@@ -26,20 +27,14 @@ SIGNED: Final = "signed"
 """The prefix of the outbox keys of these transactions. The rest of the key is the transaction ID."""
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class TreasuryApi:
     """The daemon calls that change the treasury's signers. `signing` returns the accounts that should sign."""
 
-    def __init__(
-        self,
-        payouts: Payouts | None,
-        tron: Tron | None,
-        outbox: TronOutbox | None,
-        signing: Callable[[], Awaitable[Collection[Address]]],
-    ) -> None:
-        self._payouts = payouts
-        self._tron = tron
-        self._outbox = outbox
-        self._signing = signing
+    _payouts: Payouts | None
+    _tron: Tron | None
+    _outbox: TronOutbox | None
+    _signing: Callable[[], Awaitable[Collection[Address]]]
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

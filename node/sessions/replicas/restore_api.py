@@ -1,6 +1,6 @@
 """The handler that restores records and chunks from the network, and reports its progress and anything missing."""
 
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Final, cast
 
 import trio
@@ -24,17 +24,15 @@ MEETING_S: Final = 90.0
 """The time a newly started node gets to synchronise its logs with peers: one dial over Tor and one exchange."""
 
 
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class RestoreApi:
     """The handler of `restore`."""
 
-    def __init__(
-        self, store: Store, restoration: Restoration, index: IndexLog, annotations: Annotations, presence: Presence
-    ) -> None:
-        self._store = store
-        self._restoration = restoration
-        self._index = index
-        self._annotations = annotations
-        self._presence = presence
+    _store: Store
+    _restoration: Restoration
+    _index: IndexLog
+    _annotations: Annotations
+    _presence: Presence
 
     def register(self, control: ControlServer) -> None:
         """Register the handler."""
