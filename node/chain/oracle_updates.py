@@ -10,15 +10,16 @@ Source: docs/protocol.md §8.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from consensus.blocks.payload import PayloadAttributes, facts_of
 from consensus.blocks.state import State
-from consensus.ids import Address, Digest
+from consensus.ids import Address
 from consensus.rewards.facts import CREDITS, VOTERS, Facts, facts_proof, list_proofs, voters_entries
 from node.chain.contract_calls import Order, VoterEntry, calldata, commit_credits, enrol_voters
-from node.chain.execution.genesis import ADDRESSES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
+from node.chain.executor import Executor
 
 VOTERS_PER_SLOT_MAX: Final = 64
 """The number of voters checked per slot. The next slot checks the next ones."""
@@ -26,18 +27,7 @@ ENROLLED_MOST: Final = 20
 """The maximum voters per call. Each costs 82,000 of a block's 15 M gas."""
 
 
-class Views(Protocol):
-    """The part of the executor that this module uses."""
-
-    @property
-    def spec(self) -> ChainSpec:
-        """The chain's parameters."""
-
-    async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        """Simulate calls to a contract on the state after a payload."""
-
-
-async def orders(executor: Views, terms: PayloadAttributes, state: State) -> list[Order]:
+async def orders(executor: Executor, terms: PayloadAttributes, state: State) -> list[Order]:
     """Return the calls that update the contracts' work credits and voters to `state` as of the slot's start."""
     summary = facts_of(state)
     time_s = executor.spec.time_of(terms.slot)
@@ -63,7 +53,7 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
 
 
 async def _outdated_voters(
-    executor: Views, terms: PayloadAttributes, summary: Facts, voters: Mapping[Address, bool]
+    executor: Executor, terms: PayloadAttributes, summary: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
     """Return the voters, of the batch checked in this slot, whose right to vote must be updated for this era."""
     accounts = sorted(voters)
@@ -80,7 +70,7 @@ async def _outdated_voters(
 
 
 async def _call_each(
-    executor: Views, terms: PayloadAttributes, contract: str, function: str, arguments: Sequence[int | Address]
+    executor: Executor, terms: PayloadAttributes, contract: str, function: str, arguments: Sequence[int | Address]
 ) -> list[int]:
     """Call a contract function once per argument, on the state after the payload's parent."""
     calls = [calldata(contract, function, argument) for argument in arguments]

@@ -17,7 +17,7 @@ import math
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Annotated, ClassVar, Final, NamedTuple, Protocol
+from typing import Annotated, ClassVar, Final, NamedTuple
 
 import trio
 
@@ -31,6 +31,7 @@ from node.store import ABSENT, Key, Put, Store
 from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
+from node.tron.worker_client import Tron
 
 TRON: Final = "tron"
 """The name of the store's table."""
@@ -88,16 +89,6 @@ class _Broadcast(NamedTuple):
     at: float
 
 
-class TronPort(Protocol):
-    """The part of the TRON client (node.tron.worker_client) that the outbox uses."""
-
-    async def send(self, signed: SignedTransaction) -> None:
-        """Broadcast a transaction. Raises BroadcastRefusedError or UnavailableError."""
-
-    async def outcomes(self, wanted: Sequence[tuple[Digest, int]]) -> list[Outcome]:
-        """Return the outcomes of transactions, given their IDs and expiries. Raises UnavailableError."""
-
-
 class AlreadySentError(LucidError):
     """A transaction for the same purpose, that is, under the same outbox key, has taken effect or still can."""
 
@@ -105,9 +96,7 @@ class AlreadySentError(LucidError):
 class TronOutbox:
     """The durable queue of the TRON transactions that this node has sent or is about to send."""
 
-    def __init__(
-        self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S, books: int | bytes = 0
-    ) -> None:
+    def __init__(self, store: Store, tron: Tron, log: EventLog, look_s: float = POLL_S, books: int | bytes = 0) -> None:
         self._store = store
         self._scope: Key = (BOOKS, books) if books else ()
         """Keeps test transactions from being resent on another chain, and from counting as real payments."""

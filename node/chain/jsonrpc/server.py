@@ -17,16 +17,15 @@ import math
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import h11
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address
-from node.chain.execution.transactions import Transaction
+from node.chain.follower import Chain
 from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
-from node.chain.jsonrpc.websocket import WatchedChain, serve_websocket
+from node.chain.jsonrpc.websocket import serve_websocket
 from node.chain.mempool import DuplicateTransactionError
 from node.exits import UnavailableError
 from node.log import EventLog
@@ -58,24 +57,10 @@ MethodHandler = Callable[[str, list[Any]], Awaitable[str | None]]
 """Returns a method's result as JSON, or None if it does not handle the method. Raises RpcError."""
 
 
-class RpcChain(WatchedChain, Protocol):
-    """The part of the chain that the server uses."""
-
-    async def submit(self, data: bytes) -> Transaction:
-        """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
-
-    async def account_of(self, address: Address) -> tuple[int, int]:
-        """Return an account's nonce and balance at the head."""
-
-    @property
-    def catching_up(self) -> tuple[int, int, int] | None:
-        """The starting, current and highest possible block numbers while syncing, and otherwise None."""
-
-
 class RpcServer:
     """A node's JSON-RPC server."""
 
-    def __init__(self, chain: RpcChain, port: int, log: EventLog | None = None, origins: Collection[str] = ()) -> None:
+    def __init__(self, chain: Chain, port: int, log: EventLog | None = None, origins: Collection[str] = ()) -> None:
         self._chain = chain
         self._port = port
         self._origins = frozenset(origins)

@@ -10,14 +10,13 @@ Source: go-ethereum's documentation of subscriptions; RFC 6455, through trio-web
 import json
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_server_stream
 
-from consensus.ids import Digest
+from node.chain.follower import Chain
 from node.chain.jsonrpc.views import RpcError, data
-from node.chain.mempool import Mempool
 from node.net.http import PrefixedStream
 
 SUBSCRIPTIONS_MAX: Final = 128
@@ -29,23 +28,10 @@ PENDING_POLL_S: Final = 0.5
 KINDS: Final = ("newHeads", "logs", "newPendingTransactions")
 
 
-class WatchedChain(Protocol):
-    """The part of the chain that subscriptions use."""
-
-    mempool: Mempool
-    head: Digest
-
-    async def rpc(self, method: str, params: str) -> list[Any]:
-        """Run a method in the worker. Return [0, result as JSON, None], or [error code, message, data or None]."""
-
-    async def moved(self) -> None:
-        """Wait until the head changes."""
-
-
 class Subscriptions:
     """One client's subscriptions."""
 
-    def __init__(self, chain: WatchedChain, socket: WebSocketConnection, nursery: trio.Nursery) -> None:
+    def __init__(self, chain: Chain, socket: WebSocketConnection, nursery: trio.Nursery) -> None:
         self._chain = chain
         self._socket = socket
         self._nursery = nursery
@@ -129,9 +115,7 @@ Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Aw
 """Returns the response to a message. The second argument gets the first chance to handle each call."""
 
 
-async def serve_websocket(
-    chain: WatchedChain, stream: trio.abc.Stream, read: bytes, answer: Answer, bytes_max: int
-) -> None:
+async def serve_websocket(chain: Chain, stream: trio.abc.Stream, read: bytes, answer: Answer, bytes_max: int) -> None:
     """Serve a WebSocket client until it disconnects. `read` is the upgrade request, which has already been read."""
     try:
         async with trio.open_nursery() as nursery:

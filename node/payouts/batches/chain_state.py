@@ -3,35 +3,18 @@
 All of it is current state, which a pruned TRON node has too.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from itertools import islice
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.tron.addresses import format_address
 from node.tron.reader import BALANCE_OF, ContractRead, TronSimulator, read_numbers
-from node.tron.responses import BlockAt, Outcome, Prices, TronAccount
 
 _FROZEN: Final = "isBlackListed(address)"
 PAID: Final = "paid(bytes32)"
-
-
-class TronViews(TronSimulator, Protocol):
-    """The part of the TRON client that prepares and checks batches."""
-
-    async def newest(self) -> BlockAt:
-        """Return TRON's newest solid (final) block."""
-
-    async def account(self, address: Address) -> TronAccount:
-        """Return a TRON account's balance, resources and permissions."""
-
-    async def prices(self) -> Prices:
-        """Return TRON's prices for energy (computation) and bandwidth (transaction size)."""
-
-    async def outcomes(self, wanted: Sequence[tuple[Digest, int]]) -> list[Outcome]:
-        """Return the outcomes of transactions, given their IDs and expiries."""
 
 
 class TokenHolder(NamedTuple):

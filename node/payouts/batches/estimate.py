@@ -20,7 +20,7 @@ from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING, PayrollPayment
-from node.payouts.batches.chain_state import PAID, RouterState, TokenHolder, TronViews
+from node.payouts.batches.chain_state import PAID, RouterState, TokenHolder
 from node.payouts.payrolls.payroll import payment_id
 from node.tron import routers
 from node.tron.addresses import format_address
@@ -28,6 +28,7 @@ from node.tron.fees import TronFee, fee_of, total_of
 from node.tron.reader import BALANCE_OF, ContractRead, read_numbers
 from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import BlockRef, ContractCall, draft
+from node.tron.worker_client import Tron
 
 ROUTER_ENERGY: Final = 32_600
 """The energy of a router's own work for a payment, without the token's. Version 1 needs slightly less."""
@@ -139,7 +140,7 @@ def with_reserve(energy: int) -> int:
 
 
 async def measure_costs(
-    tron: TronViews,
+    tron: Tron,
     payouts: Payouts,
     states: Mapping[bool, RouterState],
     holders: Mapping[Address, TokenHolder],
@@ -170,7 +171,7 @@ async def measure_costs(
 
 
 async def find_one_off(
-    tron: TronViews,
+    tron: Tron,
     network: Network,
     payouts: Payouts,
     states: Mapping[bool, RouterState],

@@ -12,7 +12,7 @@ from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import SIGNING, BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
-from node.payouts.batches.chain_state import RouterState, TokenHolder, TronViews, find_paid, read_holders, read_routers
+from node.payouts.batches.chain_state import RouterState, TokenHolder, find_paid, read_holders, read_routers
 from node.payouts.batches.estimate import find_one_off, measure_costs, with_reserve
 from node.payouts.payrolls.payroll import payment_id
 from node.secp256k1 import signer_of_digest
@@ -21,6 +21,7 @@ from node.tron.addresses import format_address
 from node.tron.reader import ContractRead, ask_each, read_numbers
 from node.tron.responses import OutcomeState, TronAccount
 from node.tron.transactions import ContractCall, operations_of, read, txid
+from node.tron.worker_client import Tron
 
 FUNDING_MS: Final = 180_000
 """The time allowed for the routers' funding to become final."""
@@ -42,7 +43,7 @@ class BatchClearance(NamedTuple):
 class BatchChecker:
     """The service that checks the preconditions of a batch on TRON."""
 
-    def __init__(self, payouts: Payouts, tron: TronViews, now: Callable[[], Millis]) -> None:
+    def __init__(self, payouts: Payouts, tron: Tron, now: Callable[[], Millis]) -> None:
         self._payouts = payouts
         self._tron = tron
         self._now = now

@@ -24,12 +24,13 @@ from node.payouts.batches.batch import (
     net,
     transactions,
 )
-from node.payouts.batches.chain_state import RouterState, TronViews, find_paid, read_holders, read_routers
+from node.payouts.batches.chain_state import RouterState, find_paid, read_holders, read_routers
 from node.payouts.batches.estimate import find_one_off, measure_costs
 from node.payouts.batches.preflight import check_funds
 from node.payouts.payrolls.payroll import Payroll, payment_id, payroll_hash
 from node.tron import routers
 from node.tron.transactions import EXPIRES_MS_MAX
+from node.tron.worker_client import Tron
 
 LASTS_MS: Final = 23 * 3_600_000
 """How long a payout batch is valid. Signers may be in different time zones; TRON allows at most 24 hours."""
@@ -77,7 +78,7 @@ class BatchBuilder:
     _network: Network
     _payouts: Payouts
     _lists: PayrollSource
-    _tron: TronViews
+    _tron: Tron
     _now: Callable[[], Millis]
     _requests: RequestRules | None = None
 

@@ -18,6 +18,7 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.books import income
 from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.payrolls.payroll import PeriodSpan
+from node.tron.worker_client import Tron
 from pipeline import durable
 
 
@@ -27,7 +28,7 @@ class Cashbook:
     def __init__(
         self,
         folder: Path,
-        tron: income.TronBalances,
+        tron: Tron,
         payouts: Payouts,
         span_of: Callable[[int], PeriodSpan],
         progress: income.CloseProgress,

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 
@@ -29,7 +29,8 @@ from node.payouts.payrolls.payroll import PeriodSpan
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import BALANCE_OF
-from node.tron.responses import BlockAt, SimulationResult, SolidView, TronAccount, TronLog
+from node.tron.responses import SolidView, TronLog
+from node.tron.worker_client import Tron
 
 TRANSFER: Final = Digest(keccak256(b"Transfer(address,address,uint256)"))
 DESTROYED_FUNDS: Final = Digest(keccak256(b"DestroyedBlackFunds(address,uint256)"))
@@ -52,31 +53,6 @@ async def ignore_progress(_said: str) -> None:
     """Discard progress messages."""
 
 
-class TronLogs(Protocol):
-    """The part of the TRON client that reads events."""
-
-    async def logs(
-        self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
-    ) -> list[TronLog]:
-        """Return a contract's events in final blocks from `since_ms` to before `until_ms`. Raises UnavailableError."""
-
-
-class TronBalances(TronLogs, Protocol):
-    """The part of the TRON client that this module uses."""
-
-    async def newest(self) -> BlockAt:
-        """Return TRON's newest solid (final) block."""
-
-    async def account(self, address: Address) -> TronAccount:
-        """Return a TRON account, with the times of its creation and last use."""
-
-    async def view(self, contract: Address | None, data: bytes, caller: Address) -> SimulationResult:
-        """Simulate a contract call."""
-
-    async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
-        """Return each node's result of a call in its solid state, with its solid blocks before and after the call."""
-
-
 class UnreconciledError(UnavailableError):
     """The transfers that the TRON nodes report do not add up to an account's balance."""
 
@@ -92,7 +68,7 @@ class UnreconciledError(UnavailableError):
         )
 
 
-async def income(tron: TronBalances, payouts: Payouts, span: PeriodSpan) -> int:
+async def income(tron: Tron, payouts: Payouts, span: PeriodSpan) -> int:
     """Return the treasury's reconciled income in a payout period, in µUSDT, without using a cashbook.
 
     Transfers from the treasury itself or from its routers do not count. Raises UnavailableError.
@@ -110,7 +86,7 @@ class TransferReader:
 
     def __init__(
         self,
-        tron: TronBalances,
+        tron: Tron,
         payouts: Payouts,
         span_of: Callable[[int], PeriodSpan],
         progress: CloseProgress = ignore_progress,

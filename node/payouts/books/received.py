@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, ClassVar, Final, Protocol
+from typing import Annotated, ClassVar, Final
 
 import trio
 
@@ -13,10 +13,9 @@ from consensus.ids import Digest, Millis
 from consensus.records import Added, Most, Size, pack, unpack
 from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
-from node.payouts.books.income import TronLogs
 from node.payouts.payrolls.payroll import part_id
-from node.tron.responses import BlockAt
 from node.tron.routers import PayoutReason, parse_paid_event
+from node.tron.worker_client import Tron
 from pipeline import durable
 
 STEP_MS: Final = 30 * 86_400_000
@@ -46,18 +45,8 @@ class PaymentsSeen:
     payments: Annotated[tuple[SeenPayment, ...], Most(1 << 16)]
 
 
-class TronBlocks(TronLogs, Protocol):
-    """The part of the TRON client that this module uses."""
-
-    async def newest(self) -> BlockAt:
-        """Return TRON's newest solid (final) block."""
-
-    async def block(self, number: int) -> BlockAt:
-        """Return the TRON block at the given height."""
-
-
 async def find_payments(
-    tron: TronBlocks, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
+    tron: Tron, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
 ) -> PaymentsSeen:
     """Return our payments between two times, continuing from the results cached in `file`.
 

@@ -12,7 +12,7 @@ completely.
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import trio
 
@@ -32,8 +32,8 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.request_slots import fee_share_spender
 from node.payouts.books.cashbook import Cashbook
 from node.payouts.books.cashbook_page import CashbookPage
-from node.payouts.books.income import CloseProgress, FinishedScans, TronBalances, ignore_progress
-from node.payouts.books.received import PaymentsSeen, TronBlocks, find_payments
+from node.payouts.books.income import CloseProgress, FinishedScans, ignore_progress
+from node.payouts.books.received import PaymentsSeen, find_payments
 from node.payouts.payrolls.payroll import (
     Payroll,
     PeriodSpan,
@@ -46,15 +46,12 @@ from node.payouts.payrolls.payroll import (
 )
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
 from node.payouts.payrolls.payroll_replacement import finish_replacement
+from node.tron.worker_client import Tron
 from pipeline import durable
 
 PAGE_BLOCKS: Final = 2_000
 PAGE_ACCOUNTS: Final = 2_000
 """The number of accounts per balance query, kept small so that new blocks are delayed only briefly."""
-
-
-class TronHistory(TronBlocks, TronBalances, Protocol):
-    """The part of the TRON client that this module uses."""
 
 
 class WrongPayrollError(UnavailableError):
@@ -73,9 +70,7 @@ class ListVerdict(NamedTuple):
 class PayrollCalculator:
     """Calculates and stores the payrolls of one network."""
 
-    def __init__(
-        self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronHistory | None
-    ) -> None:
+    def __init__(self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: Tron | None) -> None:
         self._chain = chain
         self._terms = terms
         self._calendar = calendar
@@ -96,7 +91,7 @@ class PayrollCalculator:
         return payouts
 
     @property
-    def tron(self) -> TronHistory:
+    def tron(self) -> Tron:
         """The TRON client. Raises UnavailableError if there is none."""
         if self._tron is None:
             raise UnavailableError(

@@ -15,7 +15,7 @@ contract can give any answer about itself, so only its code proves that it is a 
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 
@@ -23,10 +23,9 @@ from consensus.ids import Address, Millis
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, reason
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.prepare import PayrollSource
-from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
+from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.recipients import code_at
 from node.payouts.stages.stage_change import outdated_periods, read_applied
 from node.tron import routers
@@ -78,17 +77,7 @@ def _is_code_of(code: bytes, contract: str, values: Mapping[str, Address]) -> bo
     return code == expected
 
 
-class PaidPayrolls(PayrollSource, Protocol):
-    """The part of the payroll calculator (period_close.py) that this module uses."""
-
-    async def known(self, period: int) -> Payroll:
-        """Return a period's payroll, even if this node could not verify all of it."""
-
-    async def pages_since(self, period: int) -> list[CashbookPage]:
-        """Return the treasury's transfers from a period on."""
-
-
-async def first_paid_otherwise(lists: PaidPayrolls, periods: range) -> int | None:
+async def first_paid_otherwise(lists: PayrollCalculator, periods: range) -> int | None:
     """Return the first of these periods in which TRON shows a payment that its payroll does not explain."""
     if not periods:
         return None
@@ -102,7 +91,7 @@ class StageHandover:
     """A source of payrolls that withholds those which are not safe to pay after a change of stage."""
 
     def __init__(
-        self, lists: PaidPayrolls, payouts: Payouts, tron: Tron, folder: Path, now: Callable[[], Millis]
+        self, lists: PayrollCalculator, payouts: Payouts, tron: Tron, folder: Path, now: Callable[[], Millis]
     ) -> None:
         self._lists = lists
         self._payouts = payouts
