@@ -1,6 +1,8 @@
 """Exit codes, and the errors that end a command with them."""
 
 import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import ClassVar, Final
 
 from consensus.errors import LucidError
@@ -76,6 +78,15 @@ _ERRNO_MESSAGES: Final = {
 def reason(error: OSError) -> str:
     """Describe an operating system error, with a fix if one is known."""
     return _ERRNO_MESSAGES.get(error.errno or 0, error.strerror or str(error))
+
+
+@contextmanager
+def explain_os_errors(what: str) -> Iterator[None]:
+    """Turn an OSError into an UnavailableError with the message `what: reason`."""
+    try:
+        yield
+    except OSError as error:
+        raise UnavailableError(f"{what}: {reason(error)}") from error
 
 
 # Names from earlier releases.

@@ -17,7 +17,7 @@ from typing import Final, Protocol, TypedDict
 from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
-from node.exits import CommandError, UnavailableError, reason
+from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from pipeline.clock import wall_ms
@@ -43,7 +43,7 @@ class AlertFile:
     def send(self, alerts: Sequence[Alert], node: str) -> str:
         """Append the alerts and flush them to disk."""
         lines = "".join(f"{json.dumps(alert_to_json(alert, node), ensure_ascii=False)}\n" for alert in alerts)
-        try:
+        with explain_os_errors(f"cannot write alerts to {self._file}"):
             fd = os.open(self._file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK | os.O_CLOEXEC, 0o640)
             with open(fd, "r+b", buffering=0) as out:
                 about = os.fstat(fd)
@@ -53,8 +53,6 @@ class AlertFile:
                 torn = size > 0 and os.pread(fd, 1, size - 1) != b"\n"  # after a full disk or a power failure
                 out.write(b"\n" * torn + lines.encode("utf-8", "replace"))
                 os.fsync(fd)
-        except OSError as error:
-            raise UnavailableError(f"cannot write alerts to {self._file}: {reason(error)}") from error
         return self._file
 
 

@@ -27,7 +27,7 @@ from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.appliance.venv import compile_below, make_environment, reuse_bytecode
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors, reason
 from node.files.file_lock import open_lock, try_lock
 from pipeline import durable
 
@@ -198,11 +198,9 @@ class Versions:
     def lock(self) -> Iterator[None]:
         """Lock the directory, and make new files in it world-readable. Raises UnavailableError if it is locked."""
         mask = os.umask(0o022)  # root's umask may be stricter, and the node does not run as root
-        try:
+        with explain_os_errors(f"cannot use {self.path}"):
             self.path.mkdir(parents=True, exist_ok=True)
             lock = open_lock(self.path)
-        except OSError as error:
-            raise UnavailableError(f"cannot use {self.path}: {reason(error)}") from error
         try:
             if not try_lock(lock):
                 raise UnavailableError("an update is in progress: see `lucid-node update status`")

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, UsageError, explain_os_errors, reason
 
 
 @contextmanager
@@ -43,12 +43,9 @@ def read_input(name: str | Path, most: int, what: str, *, may_be_empty: bool = F
 @contextmanager
 def map_input(name: str | Path) -> Iterator[memoryview]:
     """Map a file into memory. Raise UnavailableError if it cannot be read."""
-    try:
-        with open(name, "rb") as file:
-            length = os.fstat(file.fileno()).st_size
-            view = mmap.mmap(file.fileno(), length, access=mmap.ACCESS_READ) if length else None
-    except OSError as error:
-        raise UnavailableError(f"{name} cannot be read: {reason(error)}") from error
+    with explain_os_errors(f"{name} cannot be read"), open(name, "rb") as file:
+        length = os.fstat(file.fileno()).st_size
+        view = mmap.mmap(file.fileno(), length, access=mmap.ACCESS_READ) if length else None
     whole = memoryview(view or b"")
     try:
         yield whole

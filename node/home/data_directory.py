@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from node import value_parsers
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, UsageError, explain_os_errors, reason
 from node.home import mounts, ownership
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, set_values, template, validate
@@ -243,11 +243,9 @@ class Home:
     def write_settings(self, chosen: Mapping[str, int | str]) -> None:
         """Write settings to config.toml. Raise UnavailableError if that fails."""
         file = self.settings
-        try:
+        with explain_os_errors(f"{file} cannot be written"):
             text = value_parsers.decode_text(file.read_bytes()) if file.exists() else template()
             durable.replace(file, set_values(chosen, text).encode(), 0o644)
-        except OSError as error:
-            raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
     def check(self) -> None:
         """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""

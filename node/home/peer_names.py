@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UsageError, explain_os_errors
 from node.value_parsers import line
 from pipeline import durable
 
@@ -53,14 +53,12 @@ class PeerNames:
             raise UsageError("a node ID must be 64 hex digits")
         if not _is_valid(name):
             raise UsageError(f"a name must be one line of at most {NAME_MAX} characters")
-        try:
+        with explain_os_errors(f"{self._folder} cannot be written"):
             if name:
                 self._folder.mkdir(mode=0o700, exist_ok=True)
                 durable.replace(self._folder / node, f"{name}\n".encode())
             else:
                 (self._folder / node).unlink(missing_ok=True)
-        except OSError as error:
-            raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
         return name
 
 

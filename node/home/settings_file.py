@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from node import value_parsers
-from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.exits import CommandError, UnavailableError, UsageError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config, check_onion_services, set_values, template, validate
 from pipeline import durable
@@ -102,10 +102,8 @@ class SettingsEdit:
         file = self.home.settings
         with _WRITING:
             _read(self.home, self.version)
-            try:
+            with explain_os_errors(f"{file} cannot be written"):
                 durable.replace(file, self.text.encode(), stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644)
-            except OSError as error:
-                raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
 
 def _read(home: Home, version: str | None = None) -> bytes:

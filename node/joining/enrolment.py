@@ -7,7 +7,7 @@ for the same file, and for another one as long as the network has not been used.
 
 from dataclasses import dataclass
 
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.description import text_of
@@ -83,7 +83,5 @@ def remember_members(home: Home, members: tuple[MemberContact, ...]) -> None:
     """Leave the addresses from an invitation for the daemon, which may be running. Raises UnavailableError."""
     if not members:
         return
-    try:
+    with explain_os_errors(f"{home.invited} cannot be written"):
         write_contacts(home.invited, with_invited(read_contacts(home.invited), members))
-    except OSError as error:
-        raise UnavailableError(f"{home.invited} cannot be written: {reason(error)}") from error

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, UsageError, explain_os_errors, reason
 from node.home import mounts
 from node.net.endpoints import Endpoint
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
@@ -101,14 +101,12 @@ class DirectoryObjectStore:
     def put(self, name: str, data: bytes) -> None:
         self._check()
         path = self.root / name
-        try:
+        with explain_os_errors(f"cannot write to {self.root}"):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             try:
                 durable.create(path, data)  # unlike `replace`, this does not read the whole directory
             except FileExistsError:
                 durable.replace(path, data)
-        except OSError as error:
-            raise UnavailableError(f"cannot write to {self.root}: {reason(error)}") from error
 
     def remove(self, name: str) -> None:
         try:

@@ -8,7 +8,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, UsageError, explain_os_errors
 from node.home.peer_names import PeerNames
 from node.search import calls
 from node.search.calls import ANNOTATION_KINDS, KINDS, PAGE, PAGE_MAX, SearchArguments, SearchResults, SessionHits
@@ -66,10 +66,8 @@ class SearchApi:
                 self._caches = SearchableSessions(self._opened.store, self._annotations), searcher
             listed, searcher = self._caches
             sessions = await listed.newest_first()
-            try:
+            with explain_os_errors("the search index cannot be read"):
                 return await trio.to_thread.run_sync(self._run, searcher, sessions, arguments, only)
-            except OSError as error:
-                raise UnavailableError(f"the search index cannot be read: {reason(error)}") from error
 
     async def _resolve(self, prefix: str) -> SessionId:
         if not is_id_prefix(prefix):

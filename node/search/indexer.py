@@ -21,7 +21,7 @@ from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import SessionId
 from node.console import clock
-from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, reason
+from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
 from node.log import EventLog
@@ -187,13 +187,11 @@ class SearchIndexer:
 
     async def run(self, *, rebuild: bool = False) -> IndexingOutcome:
         """Index the sessions that need it, after any other indexer has finished. Raises CommandError."""
-        try:
+        with explain_os_errors("the search index cannot be written"):
             async with self._lock():
                 if rebuild:
                     self._home.search.remove_all()
                 return await self._index_all()
-        except OSError as error:
-            raise UnavailableError(f"the search index cannot be written: {reason(error)}") from error
 
     @asynccontextmanager
     async def _lock(self) -> AsyncIterator[None]:

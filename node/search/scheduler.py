@@ -10,7 +10,7 @@ import trio
 from node.control.client import memory_file
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import DONE, CommandError, UnavailableError, reason
+from node.exits import DONE, CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.search import calls
@@ -28,11 +28,9 @@ _STDERR: Final = 2
 def switch_index(home: Home, *, enabled: bool) -> None:
     """Store the setting `search.index`, and remove the index if it is off. Raises CommandError."""
     home.write_settings({"search_index": enabled})
-    try:
+    with explain_os_errors(f"{home.search.path} cannot be removed"):
         if not enabled:
             home.search.remove_all()
-    except OSError as error:
-        raise UnavailableError(f"{home.search.path} cannot be removed: {reason(error)}") from error
 
 
 class IndexingScheduler:

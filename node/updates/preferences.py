@@ -8,7 +8,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors
 from node.files.input_files import read_input
 from node.home.ownership import as_owner
 from pipeline import durable
@@ -36,11 +36,8 @@ def load_preferences(file: Path) -> UpdatePreferences:
 
 def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
     """Store the preferences. Raises UnavailableError."""
-    try:
-        with as_owner(file.parent):
-            durable.replace(file, pack(wanted), 0o644)
-    except OSError as error:
-        raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
+    with explain_os_errors(f"cannot write {file}"), as_owner(file.parent):
+        durable.replace(file, pack(wanted), 0o644)
 
 
 def request_update(file: Path, pinned: str | None = None) -> Millis:

@@ -11,7 +11,7 @@ from securesystemslib.signer import CryptoSigner
 
 import consensus
 from node.appliance.release_info import Release, RolloutStage, platform_of
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, UsageError, explain_os_errors, reason
 from node.updates import build, debian
 from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
@@ -45,10 +45,8 @@ def create_repository(folder: ReleaseRepository, keys: Path, phrase: bytes) -> i
 def create_signing_key(file: Path, phrase: bytes) -> bytes:
     """Write a new signing key, and return its public key. Raises UnavailableError."""
     secrets = Secrets.generate()
-    try:
+    with explain_os_errors(f"{file} cannot be written"):
         durable.create(file, seal_vault(secrets, phrase))
-    except OSError as error:
-        raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
     return secrets.identity.public
 
 

@@ -24,7 +24,7 @@ from nacl.exceptions import CryptoError
 
 from consensus.encoding import MalformedError
 from consensus.records import Most, Size, pack, unpack
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors
 from pipeline import durable
 
 TIMEOUT_S: Final = 60
@@ -72,10 +72,8 @@ def seal(file: Path, passphrase: bytes) -> None:
         _tool(folder, "flushcontext", "wire")
         public, private = ((folder / part).read_bytes() for part in ("public", "private"))
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(passphrase, _LABEL, nonce, key)
-    try:
+    with explain_os_errors(f"{file} cannot be written"):
         durable.replace(file, pack(TpmSealed(public, private, nonce, sealed)))
-    except OSError as error:
-        raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
 
 def unseal(file: Path) -> bytes:

@@ -5,7 +5,7 @@ from pathlib import Path
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis, Network
 from consensus.records import pack
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors, reason
 from node.payouts.batches.batch import PayoutAddress, read_address
 from pipeline import durable
 
@@ -29,12 +29,10 @@ def load_request(folder: Path, network: Network, books: int, account: Address) -
 
 def store_request(folder: Path, request: PayoutAddress) -> None:
     """Store a request in place of its account's previous one. Raises UnavailableError."""
-    try:
+    with explain_os_errors(f"cannot write to {folder}"):
         folder.parent.mkdir(mode=0o700, exist_ok=True)
         folder.mkdir(mode=0o700, exist_ok=True)
         durable.replace(request_file(folder, request.account), pack(request))
-    except OSError as error:
-        raise UnavailableError(f"cannot write to {folder}: {reason(error)}") from error
 
 
 def next_date(now: Millis, *earlier: PayoutAddress | None) -> Millis:

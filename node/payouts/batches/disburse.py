@@ -19,7 +19,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
-from node.exits import CheckFailedError, UnavailableError, reason
+from node.exits import CheckFailedError, UnavailableError, explain_os_errors
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import (
@@ -274,11 +274,9 @@ class PayoutSender:
 
     def _store(self, file: BatchFile) -> Path:
         path = self._path(file)
-        try:
+        with explain_os_errors(f"cannot write to {self._folder}"):
             self._folder.mkdir(mode=0o700, exist_ok=True)
             durable.replace(path, pack(file))
-        except OSError as error:
-            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return path
 
     def _unfinished_batches(self) -> Iterator[BatchFile]:

@@ -19,7 +19,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis, Network
 from consensus.records import pack
 from consensus.signing import digest
-from node.exits import CheckFailedError, UnavailableError, reason
+from node.exits import CheckFailedError, explain_os_errors
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import (
     NEEDED,
@@ -150,9 +150,7 @@ class BatchInbox:
             raise CheckFailedError(str(error)) from error
         whole = merge_batches([file] if ours is None else [file, ours])
         if whole != ours:
-            try:
+            with explain_os_errors(f"cannot write to {self._folder}"):
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
                 durable.replace(path, pack(whole))
-            except OSError as error:
-                raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return WaitingBatch(path, whole, whole != ours)

@@ -13,7 +13,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, keccak256
 from consensus.records import pack, unpack
 from node.amounts import format_amount
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors
 from node.network_spec.payout_config import Payouts
 from node.payouts.books import income
 from node.payouts.books.cashbook_page import CashbookPage
@@ -119,10 +119,8 @@ class Cashbook:
                 if page.month <= self._horizon:
                     durable.replace(self._folder / f"{page.month}.page", pack(page))
 
-        try:
+        with explain_os_errors(f"cannot write to {self._folder}"):
             await trio.to_thread.run_sync(write)
-        except OSError as error:
-            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return pages
 
 

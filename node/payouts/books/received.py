@@ -11,7 +11,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
 from consensus.records import Added, Most, Size, pack, unpack
-from node.exits import UnavailableError, reason
+from node.exits import explain_os_errors
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import part_id
 from node.tron.routers import PayoutReason, parse_paid_event
@@ -66,10 +66,8 @@ async def find_payments(
                     at = (await tron.block(log.block)).time
                     payments.append(SeenPayment(name, event.amount, log.txid, at, is_part))
         known = PaymentsSeen(end, tuple(payments))
-        try:
+        with explain_os_errors(f"cannot write {file}"):
             await trio.to_thread.run_sync(_write, file, known)
-        except OSError as error:
-            raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
     return known
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node.control.client import ask
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -89,10 +89,8 @@ def sign_order(
     with suppress(CommandError):  # another signer may have signed the same file in the meantime
         whole = _merge([whole, read_transactions(_read_order(order.name))])
     signed = order_calls.TreasuryOrder(request=order.review["order"]["request"], transactions=write_transactions(whole))
-    try:
+    with explain_os_errors(f"{order.name} cannot be written"):
         durable.replace(Path(order.name), _encode(signed))
-    except OSError as error:
-        raise UnavailableError(f"{order.name} cannot be written: {reason(error)}") from error
     return account, len(_signers(whole) & set(allowed))
 
 

@@ -13,7 +13,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.console import format_time
 from node.control.client import ask
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -56,10 +56,8 @@ def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) ->
                 f"{format_address(address)} has already signed this transaction: pass it to the next signer"
             )
         signatures = [signature.hex() for signature in (*earlier, key.sign(raw))]
-    try:
+    with explain_os_errors(f"{file.name} cannot be written"):
         durable.replace(Path(file.name), _json({**file.document, "signature": signatures}))
-    except OSError as error:
-        raise UnavailableError(f"{file.name} cannot be written: {reason(error)}") from error
     return address
 
 

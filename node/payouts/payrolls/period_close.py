@@ -26,7 +26,7 @@ from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
 from node.console import format_time
-from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.request_slots import fee_share_spender
@@ -359,10 +359,8 @@ class PayrollCalculator:
             except (OSError, MalformedError):
                 return None  # it will be calculated again
 
-        try:
+        with explain_os_errors(f"cannot write to {self.folder}"):
             await trio.to_thread.run_sync(finish_replacement, self.folder)
-        except OSError as error:
-            raise UnavailableError(f"cannot write to {self.folder}: {reason(error)}") from error
         return await trio.to_thread.run_sync(read)
 
     async def _store(self, payroll: Payroll, kind: str) -> None:
@@ -370,10 +368,8 @@ class PayrollCalculator:
             self.folder.mkdir(mode=0o700, exist_ok=True)
             durable.replace(self.folder / f"{payroll.month}.{kind}", pack(payroll))
 
-        try:
+        with explain_os_errors(f"cannot write to {self.folder}"):
             await trio.to_thread.run_sync(write)
-        except OSError as error:
-            raise UnavailableError(f"cannot write to {self.folder}: {reason(error)}") from error
 
 
 def _pages(first: int, begin: int, last: int) -> Iterator[range]:

@@ -15,7 +15,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import keccak256
 from consensus.records import pack
 from node.console import format_time
-from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.payouts.batches.batch import read_batch
 from node.payouts.batches.chain_state import find_paid
 from node.payouts.books.income import CloseProgress
@@ -78,10 +78,8 @@ class PayrollRecomputer:
                 for change in plan.changes
                 for file in {payrolls.file_of(change.new.month)[0], *payrolls.files_of(change.new.month)}
             }
-            try:
+            with explain_os_errors(f"cannot write to {payrolls.folder}"):
                 return plan, await trio.to_thread.run_sync(replace_payrolls, payrolls.folder, files, plan.batches)
-            except OSError as error:
-                raise UnavailableError(f"cannot write to {payrolls.folder}: {reason(error)}") from error
 
     def _check_stored(self, period: int) -> None:
         self._payrolls.check_closed(period)

@@ -21,7 +21,7 @@ import trio
 
 from consensus.ids import Address, Millis
 from node.console import format_time
-from node.exits import CheckFailedError, UnavailableError, reason
+from node.exits import CheckFailedError, UnavailableError, explain_os_errors
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
@@ -136,10 +136,8 @@ class StageHandover:
             )
 
     async def _check_expired(self, due_since: int) -> None:
-        try:
+        with explain_os_errors(f"cannot read {self._folder}"):
             since = (await trio.to_thread.run_sync(read_applied, self._folder)).routers_since
-        except OSError as error:
-            raise UnavailableError(f"cannot read {self._folder}: {reason(error)}") from error
         safe = since + EXPIRES_MS_MAX
         if due_since > since or self._now() >= safe:
             return

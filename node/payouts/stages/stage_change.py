@@ -15,7 +15,7 @@ from typing import ClassVar, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
-from node.exits import UnavailableError, reason
+from node.exits import explain_os_errors
 from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stage_of, stages_of
 from pipeline import durable
 
@@ -50,7 +50,7 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
     """
     if not stages_of(terms):
         return terms
-    try:
+    with explain_os_errors(f"cannot apply the new payout stage to {folder}"):
         applied = read_applied(folder)
         # A clock that is set back must not reopen closed books.
         followed = first_stages(terms, max(applied.count, len(stages_of(in_force(terms, now)))))
@@ -64,8 +64,6 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
             has_new_routers = stages[-1].payouts.former_routers != before.payouts.former_routers
             since = now if has_new_routers else applied.routers_since
             durable.replace(folder / APPLIED, pack(AppliedStages(len(stages), since)))
-    except OSError as error:
-        raise UnavailableError(f"cannot apply the new payout stage to {folder}: {reason(error)}") from error
     return followed
 
 

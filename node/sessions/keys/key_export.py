@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.signing import KeyPair
 from node.control.client import answers
-from node.exits import CommandError, UnavailableError, reason
+from node.exits import CommandError, UnavailableError, explain_os_errors, reason
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.network_spec.membership import network_of
@@ -146,8 +146,6 @@ def check_export(
         drill = add_voting_key_fault(drill)
     if is_key_missing:
         drill = replace(drill, faults=(KEYS_MISSING, *drill.faults)[:FAULTS_MAX])
-    try:
+    with explain_os_errors(f"{home.drill} cannot be written"):
         save_key_test(home.drill, drill)
-    except OSError as error:
-        raise UnavailableError(f"{home.drill} cannot be written: {reason(error)}") from error
     return drill

@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.command_tor import CommandTor, open_command_tor
-from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.exits import CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.sessions.deletions.queries import DELETIONS
@@ -58,12 +58,10 @@ async def request_timestamps(
     if config.timestamp_roots:
         load_roots([config.timestamp_roots])  # report a bad file once, and before tor is started
     files = TimestampFiles(home.timestamps)
-    try:
+    with explain_os_errors(f"{files.path} cannot be written"):
         if session is not None:
             files.mark_pending(session)
         jobs = await trio.to_thread.run_sync(pending_jobs, home.records, files, files.pending())
-    except OSError as error:
-        raise UnavailableError(f"{files.path} cannot be written: {reason(error)}") from error
     async with open_command_tor(home, config) as tor, bare_nursery() as nursery:
         stamper = _new_stamper(home, tor)
         for job in jobs:
