@@ -11,7 +11,6 @@ from dataclasses import replace
 from consensus.blocks import finality, inclusion
 from consensus.blocks.block import Block, BlockBody, BlockHeader, block_id, next_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, active_voters
-from consensus.blocks.finality import Point
 from consensus.blocks.payload import payout_of
 from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders, must_publish
 from consensus.members.admission import pool_id
@@ -107,8 +106,8 @@ def _apply_votes(rules: inclusion.Rules, state: State, body: BlockBody) -> tuple
         if reason := inclusion.check_vote(rules, replace(state, happened=happened), signed):
             raise inclusion.InvalidBlockError(reason)
         vote = signed.vote
-        source = Point(vote.source_hour, vote.source)
-        target = Point(vote.target_hour, vote.target)
+        source = finality.Point(vote.source_hour, vote.source)
+        target = finality.Point(vote.target_hour, vote.target)
         links[source, target] = links.get((source, target), frozenset()) | {vote.voter}
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
@@ -118,7 +117,7 @@ def _apply_votes(rules: inclusion.Rules, state: State, body: BlockBody) -> tuple
     return happened, links
 
 
-def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> EpochChanges:
+def _apply_quorum(happened: EpochChanges, source: finality.Point, target: finality.Point) -> EpochChanges:
     """Record a quorum's vote from `source` to `target`: justify the target, and finalise a source one epoch earlier."""
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final

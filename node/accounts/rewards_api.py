@@ -15,7 +15,6 @@ from consensus.ids import Address, Digest, Millis
 from consensus.records import Size, pack, unpack
 from consensus.rewards.revenue import shares
 from node.accounts import calls
-from node.accounts.calls import HoldingList, HoldingRow, HoldingsArguments, MintedReward, RewardPage, RewardsArguments
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
@@ -65,7 +64,7 @@ class RewardsApi:
         control.register(calls.REWARDS, self._rewards)
         control.register(calls.HOLDINGS, self._holdings)
 
-    async def _rewards(self, request: Request[RewardsArguments]) -> RewardPage:
+    async def _rewards(self, request: Request[calls.RewardsArguments]) -> calls.RewardPage:
         """Return one page of the rewards from block `first` on, and the block at which the next page starts."""
         first = request.args.get("first", 0)
         height = await self._height()
@@ -89,7 +88,7 @@ class RewardsApi:
             "now": now,
         }
 
-    async def _read_rewards(self, first: int, last: int) -> list[MintedReward]:
+    async def _read_rewards(self, first: int, last: int) -> list[calls.MintedReward]:
         """Return the rewards in a range of stored blocks."""
         wanted = {
             "address": "0x" + ADDRESSES["RewardMinter"].hex(),
@@ -118,7 +117,7 @@ class RewardsApi:
                 rows.append(Put(EARNED, ("day", day), block.to_bytes(8, "big")))
             await self._store.commit(rows)
 
-    async def _holdings(self, request: Request[HoldingsArguments]) -> HoldingList:
+    async def _holdings(self, request: Request[calls.HoldingsArguments]) -> calls.HoldingList:
         """Return the accounts' balance at each given time, and their share of a payout to all token holders."""
         times = request.args["times"]
         height = await self._height()
@@ -126,7 +125,7 @@ class RewardsApi:
             raise UsageError(f"the argument times must be a list of at most {TIMES_MAX} times in milliseconds")
         return {"holdings": [await self._holding_at(at, height) for at in times]}
 
-    async def _holding_at(self, at: int, height: int) -> HoldingRow:
+    async def _holding_at(self, at: int, height: int) -> calls.HoldingRow:
         known = [row async for _, row in self._store.scan(EARNED, ("day",), ("day", at), limit=1)]
         block = max(0, (int.from_bytes(known[0], "big") if known else await self._first_block_since(at, height)) - 1)
         asked = [
@@ -182,7 +181,7 @@ def _word(account: Address) -> str:
     return "0x" + account.hex().rjust(64, "0")
 
 
-def _reward_from_event(log: Mapping[str, Any]) -> MintedReward:
+def _reward_from_event(log: Mapping[str, Any]) -> calls.MintedReward:
     """Convert a RewardMinted event to a reward. Rewards are minted in whole LUCID."""
     _, slot, payee = log["topics"]
     return {
@@ -195,13 +194,13 @@ def _reward_from_event(log: Mapping[str, Any]) -> MintedReward:
     }
 
 
-def _reward_to_record(reward: MintedReward) -> KeptReward:
+def _reward_to_record(reward: calls.MintedReward) -> KeptReward:
     transaction = Digest(bytes.fromhex(reward["transaction"]))
     account = Address(bytes.fromhex(reward["account"]))
     return KeptReward(reward["slot"], Millis(reward["time"]), transaction, account, reward["lucid"])
 
 
-def _reward_from_record(key: Key, row: bytes) -> MintedReward:
+def _reward_from_record(key: Key, row: bytes) -> calls.MintedReward:
     kept = unpack(KeptReward, row)
     return {
         "slot": kept.slot,

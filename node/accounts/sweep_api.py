@@ -12,7 +12,6 @@ from typing import Final
 
 from consensus.ids import Address, Millis
 from node.accounts import calls
-from node.accounts.calls import CollectArguments, CollectResult, FormerBalance
 from node.chain.contract_calls import Order, pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
@@ -44,10 +43,10 @@ class SweepApi:
         """Register the `collect` call with the control socket."""
         control.register(calls.COLLECT, self._collect)
 
-    async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
+    async def _collect(self, request: Request[calls.CollectArguments]) -> calls.CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
         before = [await self._balances(outbox.address) for outbox in self._former]
-        result: CollectResult = {
+        result: calls.CollectResult = {
             "to": self._present.address.hex(),
             "accounts": [*map(_format_balances, before)],
             "block": None,
@@ -92,7 +91,7 @@ class SweepApi:
         return status.block
 
 
-def _format_balances(left: tuple[Address, int, int]) -> FormerBalance:
+def _format_balances(left: tuple[Address, int, int]) -> calls.FormerBalance:
     """Format balances as strings, because base units can overflow other languages' numbers."""
     account, wei, lucid = left
     return {"account": account.hex(), "wei": str(wei), "lucid": str(lucid)}

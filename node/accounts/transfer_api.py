@@ -9,7 +9,6 @@ from typing import Final
 
 from consensus.ids import Address, Millis
 from node.accounts import calls
-from node.accounts.calls import SendCoinsArguments, SendCoinsResult
 from node.amounts import format_coins
 from node.chain.contract_calls import pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
@@ -34,7 +33,7 @@ class TransferApi:
         """Register the `send_coins` call with the control socket."""
         control.register(calls.SEND_COINS, self._send)
 
-    async def _send(self, request: Request[SendCoinsArguments]) -> SendCoinsResult:
+    async def _send(self, request: Request[calls.SendCoinsArguments]) -> calls.SendCoinsResult:
         """Make a transfer and wait until it is in a block. Repeating a request with the same name sends nothing new."""
         try:
             to = Address(bytes.fromhex(request.args["to"]))

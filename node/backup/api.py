@@ -1,7 +1,6 @@
 """The handler that starts a backup or a restore test ahead of the daily schedule."""
 
 from node.backup import calls
-from node.backup.calls import BackupsArguments, BackupsResult
 from node.backup.scheduler import BackupJob, BackupScheduler
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
@@ -17,7 +16,7 @@ class BackupApi:
         """Register the handler."""
         control.register(calls.BACKUPS, self._backups)
 
-    async def _backups(self, request: Request[BackupsArguments]) -> BackupsResult:
+    async def _backups(self, request: Request[calls.BackupsArguments]) -> calls.BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running."""
         if not self._daily.is_enabled():
             raise UsageError("no backup destination is in use: set backup.to, and restart the node if the web UI asks")

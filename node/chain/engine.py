@@ -39,7 +39,6 @@ from node.chain.contract_calls import (
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ADDRESSES, ChainSpec
-from node.chain.execution.index import read_receipts, receipts_key
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
 from node.chain.jsonrpc.methods import EthereumMethods
@@ -47,7 +46,6 @@ from node.chain.jsonrpc.views import RpcError
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
 from node.chain.session_events import events_of
 from node.chain.voting import token_holders
-from node.chain.voting.token_holders import blocks_between
 
 _TO: Final = {0: 3, 1: 4, 2: 5}
 """The index of the recipient field for each transaction type."""
@@ -65,7 +63,7 @@ def session_state(evm: Evm, session: bytes) -> list[Any] | None:
         return None
     chunks = view.call(NOBODY, ADDRESSES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
     opened_s = number_of(output.output[32:64])
-    return [blocks_between(evm, opened_s, opened_s)[0], any(output.output[64:]), number_of(chunks.output)]
+    return [token_holders.blocks_between(evm, opened_s, opened_s)[0], any(output.output[64:]), number_of(chunks.output)]
 
 
 def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
@@ -81,10 +79,10 @@ def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
 
 def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
     """Yield each call's kind, number, transaction and committed chunks."""
-    row = evm.node(receipts_key(name)) or b""
+    row = evm.node(index.receipts_key(name)) or b""
     if session not in row:
         return
-    for receipt, sent in zip(read_receipts(row), decode_rlp(evm.payload(name) or b"")[1], strict=True):
+    for receipt, sent in zip(index.read_receipts(row), decode_rlp(evm.payload(name) or b"")[1], strict=True):
         logs = [log for log in receipt.logs if log.topics[1:2] == (session,)]
         if not logs:
             continue

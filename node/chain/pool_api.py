@@ -19,7 +19,6 @@ from consensus.members.admission import POOL_BYTES_MAX, PoolRegistration, pool_i
 from consensus.records import pack, unpack
 from consensus.signing import digest
 from node.chain import pool_calls
-from node.chain.pool_calls import CreatePoolArguments, JoinedPool, JoinPoolArguments, PoolOverview, RegisteredPool
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
@@ -78,7 +77,7 @@ class PoolApi:
             raise UnavailableError("the node has not loaded its chain yet: try again in a moment")
         return own, signer
 
-    async def _create(self, request: Request[CreatePoolArguments]) -> JoinedPool:
+    async def _create(self, request: Request[pool_calls.CreatePoolArguments]) -> pool_calls.JoinedPool:
         own, _ = self._local()
         args = request.args
         signers = [*{own.node, *(NodeId(_from_hex(node, 32)) for node in args["signers"])}]
@@ -93,11 +92,11 @@ class PoolApi:
             raise UsageError(f"the pool was not created: {error}") from error
         return await self._accept(terms, look=False)
 
-    async def _join(self, request: Request[JoinPoolArguments]) -> JoinedPool:
+    async def _join(self, request: Request[pool_calls.JoinPoolArguments]) -> pool_calls.JoinedPool:
         terms = read_code(request.args["code"], self._network)
         return await self._accept(terms, look=request.args.get("look", False))
 
-    async def _accept(self, terms: PoolRegistration, *, look: bool) -> JoinedPool:
+    async def _accept(self, terms: PoolRegistration, *, look: bool) -> pool_calls.JoinedPool:
         """Check that this node can join a pool and, unless `look` is set, store the terms."""
         own, signer = self._local()
         name = pool_id(terms, self._network)
@@ -111,11 +110,11 @@ class PoolApi:
             await self._host.request(SetPool(terms))
         return self._describe(terms)
 
-    async def _leave(self, request: Request[NoFields]) -> PoolOverview:
+    async def _leave(self, request: Request[NoFields]) -> pool_calls.PoolOverview:
         await self._host.request(SetPool(None))
         return await self._overview(request)
 
-    def _describe(self, terms: PoolRegistration) -> JoinedPool:
+    def _describe(self, terms: PoolRegistration) -> pool_calls.JoinedPool:
         _, signer = self._local()
         state, slot = self._participant.next()
         name = pool_id(terms, self._network)
@@ -131,7 +130,7 @@ class PoolApi:
             "on_standby": [key.hex() for key in terms.keys if signer.is_on_standby(name, key, slot - 1)],
         }
 
-    async def _overview(self, _request: Request[NoFields]) -> PoolOverview:
+    async def _overview(self, _request: Request[NoFields]) -> pool_calls.PoolOverview:
         own, signer = self._local()
         participant = self._participant
         state, _ = participant.next()
@@ -140,7 +139,7 @@ class PoolApi:
         registration = at.joining.get(own.node) or state.happened.registrations.get(own.node)
         terms = signer.membership.terms
         era_slots = participant.params.era_hours * participant.params.hour_slots
-        pools: list[RegisteredPool] = [
+        pools: list[pool_calls.RegisteredPool] = [
             {
                 "pool": name.hex(),
                 "threshold": pool.threshold,

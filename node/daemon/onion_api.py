@@ -14,7 +14,6 @@ from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.log import EventLog
 from node.network_spec import calls
-from node.network_spec.calls import OnionRotateArguments, OnionRotateResult
 from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
 
@@ -83,7 +82,7 @@ class OnionRotator:
         late = self._days and self._onion.now() >= self._since() + self._days * DAY_MS
         return bool(late) and not self._is_named and self._onion.keys.old is None
 
-    async def _handle_rotate(self, request: Request[OnionRotateArguments]) -> OnionRotateResult:
+    async def _handle_rotate(self, request: Request[calls.OnionRotateArguments]) -> calls.OnionRotateResult:
         """Rotate now. With `emergency`, retire the old address immediately because its key is compromised."""
         emergency = request.args.get("emergency", False)
         try:

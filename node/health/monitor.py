@@ -51,7 +51,6 @@ from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
-from node.sessions.summaries import Summary, read_row
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
 from node.transport_setup import onion_socks_endpoint
@@ -109,19 +108,19 @@ def held_bytes(reader: RowSource) -> tuple[int, int]:
     return len(held), sum(one.bytes_out for one in _summaries(reader, held))
 
 
-def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[Summary]:
+def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[summaries.Summary]:
     """Yield the summaries of those sessions that are on this disk."""
     for session in sessions:
         if (opening := reader.get("sessions", (session,))) is None:
             continue
         key = opened_at(opening), session
-        if (row := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
+        if (row := summaries.read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
             yield row
         elif (kept := load(reader, session)) is not None:
             yield kept.summary()
 
 
-def _past(one: Summary) -> PastSession:
+def _past(one: summaries.Summary) -> PastSession:
     return PastSession(one.started, one.ended or one.started, bool(one.complete))
 
 

@@ -22,7 +22,6 @@ from node.sessions.open_home import open_for_writing
 from node.store.index import NAME_MAX
 from node.value_parsers import decode_text
 from node.wallet import pairing
-from node.wallet.pairing import LIFE_MS, TEXT_CHARACTERS_MAX, Offer
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed
@@ -49,8 +48,8 @@ def write_offer(
         network = pack(load(home.network)[0]) if home.network.exists() else b""
         now = wall_ms()
         code = pairing.new_code()
-        expires = Millis(now + LIFE_MS)
-        offer = Offer(NodeId(secrets.identity.public), name, now, secrets.masters, network)
+        expires = Millis(now + pairing.LIFE_MS)
+        offer = pairing.Offer(NodeId(secrets.identity.public), name, now, secrets.masters, network)
         number, text = pairing.seal(offer, code, expires)
         file.write(f"{text}\n".encode())
     return WrittenOffer(number, text, code, expires)
@@ -62,7 +61,7 @@ class OpenedOffer:
 
     file: Path | None
     number: bytes
-    offer: Offer
+    offer: pairing.Offer
     name: str
     network: FetchedNetwork | None
 
@@ -98,7 +97,7 @@ def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]
     """Decrypt an offer, given as its file name or its text. Raises CommandError."""
     file = None if pairing.is_text(source) else Path(source)
     try:
-        text = source if file is None else decode_text(read_input(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
+        text = source if file is None else decode_text(read_input(file, 4 * pairing.TEXT_CHARACTERS_MAX, "offer"))
     except UnavailableError as error:
         raise UnavailableError(f"{error}; an offer is deleted after its first use") from error
     except ValueError:

@@ -59,7 +59,6 @@ from node.overlay.machine import (
 from node.overlay.pubsub import topics
 from node.overlay.pubsub.gossip import Gossip
 from node.overlay.pubsub.scoring import AuthorLimits, ScoreLimits
-from node.overlay.pubsub.topics import GossipLimits, Graylisted, Introduced
 from node.overlay.replica_protocol.host_messages import SegmentsRead
 from node.overlay.replica_protocol.limits import ReplicateLimits, Shedding
 from node.overlay.replicas.replicate import ORDERS, Replicator
@@ -85,7 +84,7 @@ class PeerLimits:
     upkeep_ms: int = 30_000
     attempts: int = 4
     """Dials per round. Each takes seconds over Tor."""
-    gossip: GossipLimits = field(default_factory=GossipLimits)
+    gossip: topics.GossipLimits = field(default_factory=topics.GossipLimits)
     scores: ScoreLimits = field(default_factory=ScoreLimits)
     authors: AuthorLimits = field(default_factory=AuthorLimits)
     blocks: BlockLimits = field(default_factory=BlockLimits)
@@ -425,20 +424,20 @@ class Peer:
             heard = self._heard
             self._heard = []
             out += self._to_actions(now, heard)
-        graylisted: list[Graylisted] = []
+        graylisted: list[topics.Graylisted] = []
         for action in out:
             if type(action) is Noted:
                 fact = action.fact
-                if type(fact) is Introduced:
+                if type(fact) is topics.Introduced:
                     for node in fact.peers:
                         self._remember(node)
-                elif type(fact) is Graylisted:
+                elif type(fact) is topics.Graylisted:
                     graylisted.append(fact)
         for fact in graylisted:
             out += self._ban(now, fact)
         return out
 
-    def _ban(self, now: Millis, of: Graylisted) -> list[Action]:
+    def _ban(self, now: Millis, of: topics.Graylisted) -> list[Action]:
         """Disconnect a peer whose gossip score is too low, and ban it for a while."""
         blocked = Blocked(of.peer, of.score, self._blocklist.block(now, of.peer))
         return [Noted(blocked), Drop(of.peer, "its gossip score is below the graylist threshold")]

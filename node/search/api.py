@@ -11,7 +11,6 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UsageError, explain_os_errors
 from node.home.peer_names import PeerNames
 from node.search import calls
-from node.search.calls import ANNOTATION_KINDS, KINDS, PAGE, PAGE_MAX, SearchArguments, SearchResults, SessionHits
 from node.search.index_files import SearchIndexFiles
 from node.search.matching import SearchQuery
 from node.search.ocr_check import ocr_problem
@@ -53,10 +52,10 @@ class SearchApi:
             if not self._used.is_set():
                 self._caches = None
 
-    async def _search(self, request: Request[SearchArguments]) -> SearchResults:
+    async def _search(self, request: Request[calls.SearchArguments]) -> calls.SearchResults:
         arguments = request.args
-        if not 1 <= arguments.get("limit", PAGE) <= PAGE_MAX:
-            raise UsageError(f"the limit must be from 1 to {PAGE_MAX:,}: use `after` to get further pages")
+        if not 1 <= arguments.get("limit", calls.PAGE) <= calls.PAGE_MAX:
+            raise UsageError(f"the limit must be from 1 to {calls.PAGE_MAX:,}: use `after` to get further pages")
         only = await self._resolve(arguments["session"]) if arguments.get("session") else None
         self._used.set()
         async with self._lock:
@@ -78,9 +77,9 @@ class SearchApi:
         self,
         searcher: Searcher,
         sessions: Sequence[SearchableSession],
-        arguments: SearchArguments,
+        arguments: calls.SearchArguments,
         only: SessionId | None,
-    ) -> SearchResults:
+    ) -> calls.SearchResults:
         home = self._opened.home
         config = home.config()
         if not config.search_index:
@@ -97,13 +96,13 @@ class SearchApi:
         return {"sessions": results, "next": following, "content": content, "index": status}
 
 
-def _kinds(arguments: SearchArguments) -> Sequence[str]:
-    allowed = KINDS if arguments["content"] else ANNOTATION_KINDS
+def _kinds(arguments: calls.SearchArguments) -> Sequence[str]:
+    allowed = calls.KINDS if arguments["content"] else calls.ANNOTATION_KINDS
     kind = arguments.get("kind")
     if not kind:
         return allowed
-    if kind not in KINDS:
-        raise UsageError(f"the kind must be one of {', '.join(KINDS)}")
+    if kind not in calls.KINDS:
+        raise UsageError(f"the kind must be one of {', '.join(calls.KINDS)}")
     if kind not in allowed:
         raise CheckFailedError(f"a search for the kind {kind} requires the scope watch, which you do not have")
     return (kind,)
@@ -114,12 +113,12 @@ def _page(
     sessions: Sequence[SearchableSession],
     query: SearchQuery,
     kinds: Sequence[str],
-    arguments: SearchArguments,
+    arguments: calls.SearchArguments,
     only: SessionId | None,
-) -> tuple[list[SessionHits], str | None]:
+) -> tuple[list[calls.SessionHits], str | None]:
     """Return a page and the cursor of the next: the last session as STARTED-ID or, within one session, a hit number."""
     after = arguments.get("after", "")
-    limit = arguments.get("limit", PAGE)
+    limit = arguments.get("limit", calls.PAGE)
     if only is not None:
         if not re.fullmatch("[0-9]{0,9}", after):
             raise UsageError(_BAD_CURSOR)

@@ -14,7 +14,6 @@ from node.exits import DONE, CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.search import calls
-from node.search.calls import SearchIndexingArguments
 from node.search.session_list import session_counts
 from node.sessions.open_home import OpenHome
 from node.wallet.vault import seal_vault
@@ -52,7 +51,7 @@ class IndexingScheduler:
         self._due = -math.inf
         self._woken.set()
 
-    async def _switch(self, request: Request[SearchIndexingArguments]) -> NoFields:
+    async def _switch(self, request: Request[calls.SearchIndexingArguments]) -> NoFields:
         if "enabled" in request.args:
             enabled = request.args["enabled"]
             await trio.to_thread.run_sync(lambda: switch_index(self._opened.home, enabled=enabled))

@@ -27,7 +27,6 @@ import trio
 
 from node.store import Delete, Key, Put, Store, redofile
 from node.store.integrity import REDO, REDO_ID_BYTES, REDO_MAGIC, redo_position
-from node.store.redofile import HEADER_BYTES, RowChanges
 from node.store.rows import decode as read_key
 from node.store.rows import row_key
 from pipeline.durable import sync
@@ -71,13 +70,13 @@ class LoggedStore:
         """Wrap a store, first bringing it up to date if it is behind. Raises NoSpaceError, OSError."""
         logged = cls(store, file, tables)
         logged._head, size = redofile.header_and_size(file)
-        if not logged._head.startswith(REDO_MAGIC) or size < HEADER_BYTES:
+        if not logged._head.startswith(REDO_MAGIC) or size < redofile.HEADER_BYTES:
             await logged._rewrite()
             return logged
         logged._live = int.from_bytes(store.peek(REDO, _LIVE) or b"", "big") or size
         position = store.peek(REDO, ()) or b""
         is_same_file = position[:REDO_ID_BYTES] == logged._head[len(REDO_MAGIC) :]
-        applied = int.from_bytes(position[REDO_ID_BYTES:], "big") if is_same_file else HEADER_BYTES
+        applied = int.from_bytes(position[REDO_ID_BYTES:], "big") if is_same_file else redofile.HEADER_BYTES
         if is_same_file and applied == size:
             return logged
         if applied <= size and (is_same_file or not any(map(store.count, tables))):
@@ -87,13 +86,13 @@ class LoggedStore:
         # The store may have rows that are not in the file. An older copy of the same file has nothing new, and would
         # undo later commits.
         if not is_same_file:
-            await logged._replay(HEADER_BYTES, resumable=False)
+            await logged._replay(redofile.HEADER_BYTES, resumable=False)
         await logged._rewrite()
         return logged
 
     def _bookmark(self, length: int, growth: int = 0) -> list[Put]:
         """Return the rows that record how much of the file the store contains."""
-        live = max(HEADER_BYTES, self._live + growth)
+        live = max(redofile.HEADER_BYTES, self._live + growth)
         return [Put(REDO, (), redo_position(self._head, length)), Put(REDO, _LIVE, live.to_bytes(8, "big"))]
 
     async def _replay(self, start: int, *, resumable: bool) -> None:
@@ -134,7 +133,7 @@ class LoggedStore:
             await self._store.commit(self._bookmark(size))
 
     async def _copy_removals(self, out: BinaryIO, head: bytes) -> None:
-        start = HEADER_BYTES
+        start = redofile.HEADER_BYTES
         removed = dict[bytes, None]()
         while self._file.exists():
             changes, start = await trio.to_thread.run_sync(redofile.read_batch, self._file, start)
@@ -243,5 +242,5 @@ def _create(file: Path) -> BinaryIO:
     return open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb")
 
 
-async def _write_entry(out: BinaryIO, head: bytes, rows: RowChanges) -> None:
+async def _write_entry(out: BinaryIO, head: bytes, rows: redofile.RowChanges) -> None:
     await trio.to_thread.run_sync(lambda: out.write(redofile.encode_entry(head, rows.items())))

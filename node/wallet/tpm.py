@@ -16,10 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated, ClassVar, Final
 
-from nacl.bindings import (
-    crypto_aead_xchacha20poly1305_ietf_decrypt,
-    crypto_aead_xchacha20poly1305_ietf_encrypt,
-)
+from nacl import bindings
 from nacl.exceptions import CryptoError
 
 from consensus.encoding import MalformedError
@@ -71,7 +68,7 @@ def seal(file: Path, passphrase: bytes) -> None:
         _tool(folder, "create", "-Q", "-C", "storage", "-P", "session:wire", *made, typed=key)
         _tool(folder, "flushcontext", "wire")
         public, private = ((folder / part).read_bytes() for part in ("public", "private"))
-    sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(passphrase, _LABEL, nonce, key)
+    sealed = bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(passphrase, _LABEL, nonce, key)
     with explain_os_errors(f"{file} cannot be written"):
         durable.replace(file, pack(TpmSealed(public, private, nonce, sealed)))
 
@@ -95,7 +92,7 @@ def unseal(file: Path) -> bytes:
         finally:
             _tool(folder, "flushcontext", "start")
     try:
-        return crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.sealed, _LABEL, sealed.nonce, key)
+        return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.sealed, _LABEL, sealed.nonce, key)
     except (CryptoError, ValueError) as error:
         raise UnavailableError(f"{file} is damaged: {_AGAIN}") from error
 

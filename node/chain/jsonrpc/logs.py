@@ -13,7 +13,6 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Address, Digest
 from node.chain.execution import index
 from node.chain.execution.evm import Evm
-from node.chain.execution.index import EmittedLog
 from node.chain.jsonrpc.views import RpcError, as_address, as_hash, as_quantity, data, log_of, quantity
 
 BLOCKS_MAX: Final = 300_000
@@ -40,7 +39,7 @@ class EthLogFilter(NamedTuple):
         groups: tuple[Collection[bytes] | None, ...] = (self.addresses, *self.topics)
         return all(group is None or any(value in row for value in group) for group in groups)
 
-    def matches(self, log: EmittedLog) -> bool:
+    def matches(self, log: index.EmittedLog) -> bool:
         """Return whether a log matches."""
         return (
             (self.addresses is None or log.address in self.addresses)

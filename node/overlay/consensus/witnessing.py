@@ -33,15 +33,7 @@ from consensus.members.report import (
 from consensus.members.statements import statements_needed
 from consensus.members.tally import Work
 from consensus.params import PER_MILLE
-from consensus.replicas.deposits import (
-    Segment,
-    challenge,
-    discrepancy,
-    read_deposit,
-    read_receipt,
-    signable,
-    verify_segment,
-)
+from consensus.replicas import deposits
 from consensus.signing import KeyPair
 from node.overlay.consensus.agreement import Agreement
 from node.overlay.consensus.claims import Claims, Rows
@@ -303,8 +295,8 @@ class WitnessProtocol:
         at = self._checkpoint(self._epoch)
         verify = self._participant.rules.verify
         try:
-            receipt = read_receipt(shown.receipt, spec.network)
-            deposit = read_deposit(shown.deposit, spec.network)
+            receipt = deposits.read_receipt(shown.receipt, spec.network)
+            deposit = deposits.read_deposit(shown.deposit, spec.network)
         except MalformedError:
             return False
         wanted = self._segments_of(self._epoch, root, size)
@@ -314,11 +306,13 @@ class WitnessProtocol:
         entities = at.registry.entities
         return (
             (receipt.root, receipt.size, receipt.holder) == (root, size, peer)
-            and discrepancy(receipt, deposit, self._epoch * spec.params.hour_slots, longest) is None
+            and deposits.discrepancy(receipt, deposit, self._epoch * spec.params.hour_slots, longest) is None
             and entities.get(deposit.owner) != entities.get(peer, peer)
-            and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in shown.segments)
-            and verify(peer, shown.signature, signable(receipt))
-            and verify(deposit.owner, shown.deposit_signature, signable(deposit))
+            and all(
+                deposits.verify_segment(root, size, deposits.Segment(*_parts(segment))) for segment in shown.segments
+            )
+            and verify(peer, shown.signature, deposits.signable(receipt))
+            and verify(deposit.owner, shown.deposit_signature, deposits.signable(deposit))
         )
 
     def _segments_of(self, epoch: int, root: Digest, size: int) -> tuple[int, ...]:
@@ -326,7 +320,7 @@ class WitnessProtocol:
         at = self._checkpoint(epoch)
         if at is None:
             return ()
-        drawn = challenge(self._participant.spec.network, at.seed, root, epoch, size)
+        drawn = deposits.challenge(self._participant.spec.network, at.seed, root, epoch, size)
         step = -(-len(drawn) // SEGMENTS)
         return drawn[(at.seed[0] + root[0]) % step :: step]
 

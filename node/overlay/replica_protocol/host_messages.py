@@ -10,10 +10,7 @@ Source: docs/protocol.md §4, docs/architecture.md.
 from typing import NamedTuple
 
 from consensus.ids import Digest, Millis, Network, NodeId
-from consensus.replicas.deposits import (
-    Deposit,
-    Segment,
-)
+from consensus.replicas import deposits
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt
 
 
@@ -30,9 +27,9 @@ class Place(NamedTuple):
     opened: int
     seed: Digest
 
-    def deposit(self, network: Network, me: NodeId) -> Deposit:
+    def deposit(self, network: Network, me: NodeId) -> deposits.Deposit:
         """Return the deposit for this command: the owner's storage request, with the Merkle root of each replica."""
-        return Deposit(network, self.chunk, self.size, me, self.opened, self.seed, self.roots)
+        return deposits.Deposit(network, self.chunk, self.size, me, self.opened, self.seed, self.roots)
 
 
 class WithdrawChunk(NamedTuple):
@@ -133,7 +130,7 @@ class SegmentsRead(NamedTuple):
     """The replica segments that the host has read for each request, or None if that replica is damaged."""
 
     ref: int
-    segments: tuple[tuple[Segment, ...] | None, ...]
+    segments: tuple[tuple[deposits.Segment, ...] | None, ...]
 
 
 class Discard(NamedTuple):

@@ -22,16 +22,7 @@ from consensus.records import pack
 from node.exits import CheckFailedError, UnavailableError, explain_os_errors
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import (
-    NEEDED,
-    Approval,
-    BatchFile,
-    PayrollOrder,
-    attach_signatures,
-    check_approval,
-    read_batch,
-    transactions,
-)
+from node.payouts.batches import batch
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
 from node.store import Key
@@ -49,13 +40,13 @@ FUNDING = "payout funds"
 """The outbox key prefixes of these transactions."""
 SUFFIX: Final = ".batch"
 _UNPAID: Final = "{} not paid"
-_Postings = dict[Key, tuple[PayrollOrder, SignedTransaction]]
+_Postings = dict[Key, tuple[batch.PayrollOrder, SignedTransaction]]
 
 
 class PayoutResult(NamedTuple):
     """A transaction of a batch and its outcome."""
 
-    order: PayrollOrder
+    order: batch.PayrollOrder
     sent: TronOutboxEntry
 
 
@@ -92,7 +83,7 @@ class PayoutSender:
         self._attended = Counter[Path]()
         """The stored batches that a caller of `send` is waiting for."""
 
-    async def send(self, file: BatchFile, progress: SendProgress = _ignore_progress) -> list[PayoutResult]:
+    async def send(self, file: batch.BatchFile, progress: SendProgress = _ignore_progress) -> list[PayoutResult]:
         """Send a batch that has two signatures and wait for the outcome.
 
         Raises CheckFailedError or UnavailableError: before anything is sent if a precondition fails, and as soon as
@@ -107,21 +98,21 @@ class PayoutSender:
             if path.exists():  # TRON rejected something, or the caller went away with Ctrl-C; `run` sends the rest
                 self._stirred.set()
 
-    async def cost(self, file: BatchFile) -> int:
+    async def cost(self, file: batch.BatchFile) -> int:
         """Check a batch as `send` does, without sending it; return the most that it burns, in sun."""
         return (await self._clear(file))[1].sun
 
-    async def enqueue(self, file: BatchFile) -> None:
+    async def enqueue(self, file: batch.BatchFile) -> None:
         """Check a batch and queue it for `run` to send. Raises CheckFailedError or UnavailableError."""
         with self._reporting(file):
             await self._clear(file)
         self._store(file)
         self._stirred.set()
 
-    async def _clear(self, file: BatchFile) -> tuple[_Postings, BatchClearance]:
+    async def _clear(self, file: batch.BatchFile) -> tuple[_Postings, BatchClearance]:
         """Return a batch's signed transactions, after checking those that are not in the outbox yet."""
         orders, approvals = await self._check_approvals(file)
-        signed = zip(orders, attach_signatures(orders, approvals), strict=True)
+        signed = zip(orders, batch.attach_signatures(orders, approvals), strict=True)
         posted = {self._key(file, order): (order, one) for order, one in signed}
         unsent = [order for order, _ in self._unsent(posted).values()]
         if self._checker is None or not unsent:
@@ -131,7 +122,7 @@ class PayoutSender:
             for key, (order, _) in posted.items()
             if order.payment is None and (row := self._outbox.status(key)) and row.state is OutcomeState.WAITING
         }
-        signers = [approval.signer for approval in approvals[:NEEDED]]
+        signers = [approval.signer for approval in approvals[: batch.NEEDED]]
         return posted, await self._checker.check(file, unsent, signers, incoming)
 
     def _unsent(self, posted: _Postings) -> _Postings:
@@ -142,7 +133,7 @@ class PayoutSender:
             if (row := self._outbox.status(key)) is None or (row.state not in OPEN and row.raw != order.raw)
         }
 
-    async def _send(self, file: BatchFile, progress: SendProgress, *, retry: bool) -> list[PayoutResult]:
+    async def _send(self, file: batch.BatchFile, progress: SendProgress, *, retry: bool) -> list[PayoutResult]:
         with self._reporting(file):
             posted, clearance = await self._clear(file)
             path = self._store(file)
@@ -173,11 +164,11 @@ class PayoutSender:
             self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
             return outcomes
 
-    async def _simulate(self, file: BatchFile, orders: Sequence[PayrollOrder]) -> Mapping[Digest, str]:
+    async def _simulate(self, file: batch.BatchFile, orders: Sequence[batch.PayrollOrder]) -> Mapping[Digest, str]:
         return {} if self._checker is None else await self._checker.simulate(file.batch, orders)
 
     async def _explain(
-        self, file: BatchFile, sent: list[PayoutResult], withheld: Mapping[Digest, str]
+        self, file: batch.BatchFile, sent: list[PayoutResult], withheld: Mapping[Digest, str]
     ) -> list[PayoutResult]:
         """Replace the reasons of failed payments, which TRON gives only as codes, with those of a new simulation."""
         failed = [one.order for one in sent if one.sent.state is OutcomeState.FAILED and one.sent.txid not in withheld]
@@ -221,7 +212,7 @@ class PayoutSender:
             await trio.sleep(POLL_S)
 
     @contextmanager
-    def _reporting(self, file: BatchFile) -> Iterator[None]:
+    def _reporting(self, file: batch.BatchFile) -> Iterator[None]:
         """Report the error that stops a batch."""
         try:
             yield
@@ -229,35 +220,35 @@ class PayoutSender:
             self._report(file, str(error))
             raise
 
-    def _report(self, file: BatchFile, problem: str) -> None:
+    def _report(self, file: batch.BatchFile, problem: str) -> None:
         """Show a period's current problem in the log and in `status`, or remove it if `problem` is empty."""
         if note_problem(self._folder, file.batch.month, problem) and problem:
             self._log.warning("payout.stopped", month=file.batch.month, reason=problem)
 
-    def progress(self, file: BatchFile) -> Mapping[str, int]:
+    def progress(self, file: batch.BatchFile) -> Mapping[str, int]:
         """Count the transactions of a batch that this node has sent, by state."""
-        orders = transactions(file.network, self._payouts, file.batch)
+        orders = batch.transactions(file.network, self._payouts, file.batch)
         rows = [self._outbox.status(self._key(file, order)) for order in orders]
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
-    async def _check_approvals(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
+    async def _check_approvals(self, file: batch.BatchFile) -> tuple[list[batch.PayrollOrder], list[batch.Approval]]:
         """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if too few."""
-        orders = transactions(file.network, self._payouts, file.batch)
+        orders = batch.transactions(file.network, self._payouts, file.batch)
         now = await self._signers()
         approvals = [approval for approval in file.approvals if approval.signer in now]
         try:
             for approval in approvals:
-                check_approval(orders, approval)
+                batch.check_approval(orders, approval)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
-        if len(approvals) < NEEDED:
+        if len(approvals) < batch.NEEDED:
             raise CheckFailedError(
-                f"this batch has {len(approvals)} of the {NEEDED} signatures that it needs: "
+                f"this batch has {len(approvals)} of the {batch.NEEDED} signatures that it needs: "
                 "run `lucid-node payout sign`"
             )
         return orders, approvals
 
-    def _key(self, file: BatchFile, order: PayrollOrder) -> Key:
+    def _key(self, file: batch.BatchFile, order: batch.PayrollOrder) -> Key:
         if order.payment is None:
             return FUNDING, file.batch.month, order.to, file.batch.made
         return PAYING, file.batch.month, order.payment.account
@@ -269,20 +260,20 @@ class PayoutSender:
 
     # ------------------------------------------------------------------ unfinished batches
 
-    def _path(self, file: BatchFile) -> Path:
+    def _path(self, file: batch.BatchFile) -> Path:
         return self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
 
-    def _store(self, file: BatchFile) -> Path:
+    def _store(self, file: batch.BatchFile) -> Path:
         path = self._path(file)
         with explain_os_errors(f"cannot write to {self._folder}"):
             self._folder.mkdir(mode=0o700, exist_ok=True)
             durable.replace(path, pack(file))
         return path
 
-    def _unfinished_batches(self) -> Iterator[BatchFile]:
+    def _unfinished_batches(self) -> Iterator[batch.BatchFile]:
         for path in sorted(self._folder.glob("*" + SUFFIX)):
             try:
-                yield read_batch(path.read_bytes())
+                yield batch.read_batch(path.read_bytes())
             except (OSError, MalformedError) as error:
                 self._log.warning("payout.damaged", file=str(path), reason=str(error), mend="prepare another batch")
 
@@ -296,7 +287,7 @@ class PayoutSender:
                 await self._stirred.wait()
             again_s = RETRY_S if self._stirred.is_set() else min(2 * again_s, SLOWEST_RETRY_S)
 
-    async def _resume(self, file: BatchFile) -> bool:
+    async def _resume(self, file: batch.BatchFile) -> bool:
         """Continue a stored batch, unless a command does; return False if it must be tried again."""
         if self._attended[self._path(file)]:
             return True

@@ -24,7 +24,6 @@ from node.payouts.batches.kyc import attest_payments, check_not_withdrawn
 from node.payouts.batches.kyc_list import read_kyc_list
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.batches.signature_exchange import SignatureExchange
-from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
 from node.payouts.multisig.router_keys import RouterKeys, RouterKeyTracker
 from node.tron.addresses import format_address
 from node.wallet.signers import VaultSigner, select_account, sign_all
@@ -57,7 +56,7 @@ class SigningApi:
     async def _router_keys(self) -> RouterKeys:
         return RouterKeys(self._payouts.compliance) if self._tracker is None else await self._tracker.current()
 
-    async def _duties(self, _request: Request[NoFields]) -> PayoutDuties:
+    async def _duties(self, _request: Request[NoFields]) -> calls.PayoutDuties:
         """Return whether this node's account is a signer, the compliance key or the pauser."""
         signers = await self._signers()
         compliance, pauser = await self._router_keys()
@@ -71,7 +70,7 @@ class SigningApi:
             "signers": [signer.hex() for signer in signers],
         }
 
-    async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
+    async def _attest(self, request: Request[calls.AttestBatchArguments]) -> calls.StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
         kyc = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
         if not (seen := kyc.approved):
@@ -89,7 +88,7 @@ class SigningApi:
             attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
         )
 
-    async def _sign(self, request: Request[NoFields]) -> StoredBatch:
+    async def _sign(self, request: Request[NoFields]) -> calls.StoredBatch:
         """Sign a batch after checking that this node computes the same payments."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         orders = (await self._preparing.review(file)).orders

@@ -27,7 +27,6 @@ from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
 from node.tron.reader import read_balance
 from node.tron.router_state import address_at, pending_change, read_router, settings_of, version_of
-from node.tron.routers import Disbursement, PayoutReason, RouterSettings
 from node.tron.transactions import ContractCall
 from node.tron.worker_client import Tron
 
@@ -55,11 +54,11 @@ def move_id(network: Network, purpose: Purpose, number: int) -> Digest:
     return digest("treasury move", network, number.to_bytes(8, "big") + purpose.encode())
 
 
-def describe_change(old: RouterSettings, new: RouterSettings) -> list[str]:
+def describe_change(old: routers.RouterSettings, new: routers.RouterSettings) -> list[str]:
     """Return one sentence for each key or cap that differs."""
     names = ("compliance key", "pauser", "cap per payment", "daily cap", "daily cap per recipient")
 
-    def shown(settings: RouterSettings) -> list[str]:
+    def shown(settings: routers.RouterSettings) -> list[str]:
         keys = map(format_address, (settings.compliance, settings.pauser))
         return [*keys, *(f"{format_amount(cap)} USDT" for cap in settings.caps)]
 
@@ -124,7 +123,7 @@ class OrderPlanner:
         books = await self._books()
         available = books.available[purpose]
         amount = request.get("amount") or available
-        reason = PayoutReason[purpose.name]
+        reason = routers.PayoutReason[purpose.name]
         router = self._payouts.router
         cap, room = await self._limits(router, to)
         warnings = []
@@ -145,7 +144,7 @@ class OrderPlanner:
             )
         first = next(number for number in count() if move_id(self._network, purpose, number) not in books.payments)
         payments = [
-            Disbursement(move_id(self._network, purpose, number), to, part, reason)
+            routers.Disbursement(move_id(self._network, purpose, number), to, part, reason)
             for number, part in enumerate(_parts(amount, cap), first)
         ]
         if await self._is_paid(payments[0].id):
@@ -185,7 +184,7 @@ class OrderPlanner:
                 f"the router's caps allow {format_amount(room)} USDT today: create the order again after midnight UTC"
             )
         payments = [
-            Disbursement(part_id(name, number), to, part, PayoutReason.MANUAL)
+            routers.Disbursement(part_id(name, number), to, part, routers.PayoutReason.MANUAL)
             for number, part in enumerate(_parts(amount, cap), first)
         ]
         request = request | {"amount": amount}
@@ -201,7 +200,7 @@ class OrderPlanner:
         return OrderPlan(request, calls, summary, [later] if amount < rest else [], to)
 
     async def _attested(
-        self, request: TreasuryRequest, payments: Sequence[Disbursement]
+        self, request: TreasuryRequest, payments: Sequence[routers.Disbursement]
     ) -> tuple[TreasuryRequest, list[bytes]]:
         """Return the request with the compliance key's attestations, and the calls to the KYC router."""
         router = self._payouts.kyc_router
@@ -275,7 +274,7 @@ class OrderPlanner:
         in_use = [] if router in self._payouts.former_routers else ["payments that count on these funds will fail"]
         return OrderPlan(request | {"amount": amount}, [self._call(router, routers.reclaim(amount))], summary, in_use)
 
-    async def _changeable(self) -> RouterSettings:
+    async def _changeable(self) -> routers.RouterSettings:
         """Return the settings in force. Raises CheckFailedError if they can never change."""
         if await version_of(self._tron, self._payouts.router) == 1:
             raise CheckFailedError(
@@ -301,7 +300,7 @@ class OrderPlanner:
         )
         if not 0 < min(payment, day) <= max(payment, day) <= routers.UNLIMITED:
             raise UsageError(f"a cap must be above 0 and at most {format_amount(routers.UNLIMITED)} USDT")
-        new = RouterSettings(compliance, pauser, old.caps._replace(payment=payment, day=day))
+        new = routers.RouterSettings(compliance, pauser, old.caps._replace(payment=payment, day=day))
         if new == old:
             raise UsageError(
                 "this would change nothing: give a new --compliance, --pauser, --max-payment or --max-daily"

@@ -11,7 +11,6 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
-from node.payouts.calls import SendSignedArguments, SendSignedResult, TreasurySigners
 from node.payouts.multisig.treasury import missing_signers, succession
 from node.payouts.transaction_review import transaction_problem_on_tron
 from node.payouts.tron_account_api import require_tron
@@ -41,7 +40,7 @@ class TreasuryApi:
         control.register(calls.TREASURY_SIGNERS, self._signers)
         control.register(calls.SEND_SIGNED, self._send)
 
-    async def _signers(self, _request: Request[NoFields]) -> TreasurySigners:
+    async def _signers(self, _request: Request[NoFields]) -> calls.TreasurySigners:
         """Return the treasury's current signers, the elected ones, and the transaction that would replace them."""
         if self._payouts is None:
             raise UsageError("this network makes no payouts and has no treasury")
@@ -53,7 +52,7 @@ class TreasuryApi:
             "raw": None if change.raw is None else change.raw.hex(),
         }
 
-    async def _send(self, request: Request[SendSignedArguments]) -> SendSignedResult:
+    async def _send(self, request: Request[calls.SendSignedArguments]) -> calls.SendSignedResult:
         """Send a signed transaction once, and wait until it is final or has failed permanently."""
         tron, outbox = require_tron(self._tron, self._outbox)
         encoded = request.args.get("signatures")

@@ -19,7 +19,6 @@ from node.network_spec.stage_revisions import choose_period, with_stage
 from node.network_spec.stages import STAGES_MAX, PayoutStage
 from node.payouts.books.income import ignore_progress
 from node.payouts.stages import stage_calls
-from node.payouts.stages.stage_calls import MIGRATE, StageAdded, StageArguments, StageProgress, StageReview
 from node.payouts.stages.stage_plans import StagePlanner, StageSteps, StageTools
 
 
@@ -39,8 +38,8 @@ class StageApi:
         self._tools = tools
         self._now = now
         self._reload = reload
-        self._state = StageProgress(doing="", problem="")
-        self._queue, self._queued = trio.open_memory_channel[StageArguments](1)
+        self._state = stage_calls.StageProgress(doing="", problem="")
+        self._queue, self._queued = trio.open_memory_channel[stage_calls.StageArguments](1)
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
@@ -54,25 +53,25 @@ class StageApi:
             with suppress(CommandError):  # `stage_progress` reports it
                 await self._change(asked, ignore_progress)
 
-    async def _progress(self, _request: Request[NoFields]) -> StageProgress:
+    async def _progress(self, _request: Request[NoFields]) -> stage_calls.StageProgress:
         return self._state
 
-    async def _review(self, request: Request[StageArguments]) -> StageReview:
+    async def _review(self, request: Request[stage_calls.StageArguments]) -> stage_calls.StageReview:
         planner = self._planner(await self._own_terms(request.args), request.args, ignore_progress)
         async with planner.plan(request.args) as plan:
             return plan.review
 
-    async def _add(self, request: Request[StageArguments]) -> StageAdded:
+    async def _add(self, request: Request[stage_calls.StageArguments]) -> stage_calls.StageAdded:
         await self._own_terms(request.args)
         if self._state["doing"]:
             raise UnavailableError(f"another change is in progress ({self._state['doing']}): wait until it has ended")
-        self._state = StageProgress(doing="checking the change", problem="")
+        self._state = stage_calls.StageProgress(doing="checking the change", problem="")
         if request.args.get("wait") is False:
             self._queue.send_nowait(request.args)
             return {"sequence": None}
         return {"sequence": await self._change(request.args, lambda step: request.progress({"doing": step}))}
 
-    async def _change(self, asked: StageArguments, report: StageSteps) -> int:
+    async def _change(self, asked: stage_calls.StageArguments, report: StageSteps) -> int:
         """Make a change, and return the new file's sequence number. Raises CommandError."""
 
         async def steps(step: str) -> None:
@@ -93,7 +92,7 @@ class StageApi:
             self._state["doing"] = ""
         return terms.sequence + 1
 
-    async def _own_terms(self, asked: StageArguments) -> PayingTerms:
+    async def _own_terms(self, asked: stage_calls.StageArguments) -> PayingTerms:
         """Return the installed terms, if this node may add a stage to them. Raises CommandError."""
         terms = await trio.to_thread.run_sync(joined_network, self._home)
         if not isinstance(terms, PayingTerms) or terms.genesis.author != self._identity.public:
@@ -104,20 +103,20 @@ class StageApi:
             raise CheckFailedError(f"this network has changed its payouts {STAGES_MAX} times, which is the limit")
         return terms
 
-    def _planner(self, terms: PayingTerms, asked: StageArguments, steps: StageSteps) -> StagePlanner:
+    def _planner(self, terms: PayingTerms, asked: stage_calls.StageArguments, steps: StageSteps) -> StagePlanner:
         now = self._now()
         return StagePlanner(terms, _first_period(terms, asked, now), now, self._tools, steps)
 
-    def _install(self, terms: PayingTerms, stage: PayoutStage, asked: StageArguments) -> None:
+    def _install(self, terms: PayingTerms, stage: PayoutStage, asked: stage_calls.StageArguments) -> None:
         if joined_network(self._home) != terms:
             raise CheckFailedError("the network file has changed in the meantime: repeat the change")
         now = self._now()
         # The period may have begun while TRON was at work. Repeating the change with a later one costs nothing.
-        period = _first_period(terms, StageArguments(change=asked["change"], period=stage.period), now)
+        period = _first_period(terms, stage_calls.StageArguments(change=asked["change"], period=stage.period), now)
         later = with_stage(terms, replace(stage, period=period, signed=now))
         save_network_file(self._home, text_of(sign_terms(later, self._identity), later), first=False)
 
 
-def _first_period(terms: PayingTerms, asked: StageArguments, now: Millis) -> int:
+def _first_period(terms: PayingTerms, asked: stage_calls.StageArguments, now: Millis) -> int:
     """Return a stage's first period. New routers pay all periods, so theirs only keeps the stages in order."""
-    return choose_period(terms, None if asked["change"] == MIGRATE else asked.get("period"), now)
+    return choose_period(terms, None if asked["change"] == stage_calls.MIGRATE else asked.get("period"), now)

@@ -5,7 +5,6 @@ from consensus.records import unpack
 from node.control.server import ControlServer, Request
 from node.exits import NotFoundError, UsageError
 from node.sessions.keys import key_calls
-from node.sessions.keys.key_calls import SessionKeyArguments, SessionKeyResult
 from node.store import Store
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening, Signed
@@ -22,7 +21,7 @@ class PlaybackKeyApi:
         """Register the handler."""
         control.register(key_calls.SESSION_KEY, self._key)
 
-    async def _key(self, request: Request[SessionKeyArguments]) -> SessionKeyResult:
+    async def _key(self, request: Request[key_calls.SessionKeyArguments]) -> key_calls.SessionKeyResult:
         """Return the secret of this session only. Any client of the socket may request that of any session."""
         try:
             session = SessionId(bytes.fromhex(request.args["session"]))

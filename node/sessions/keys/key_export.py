@@ -13,13 +13,7 @@ from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.network_spec.membership import network_of
 from node.sessions.index.catalog_rows import needs_other_keys
-from node.sessions.keys.key_restore_test import (
-    FAULTS_MAX,
-    Drill,
-    add_voting_key_fault,
-    check_exported_keys,
-    save_key_test,
-)
+from node.sessions.keys import key_restore_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, ROTATION_REFUSED, is_missing_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import SessionRecords, load, sessions
@@ -109,7 +103,7 @@ def rotate_stopped_node(
     return rotate(home.vault, ask_passphrase(), account=account)
 
 
-def check_stored_sessions(home: Home, name: str, exported: Secrets, held: Secrets) -> Drill:
+def check_stored_sessions(home: Home, name: str, exported: Secrets, held: Secrets) -> key_restore_test.Drill:
     """Run `check_export` on all sessions in the data directory, without a daemon."""
     if not has_store(home.store) and not home.redo.exists():
         return check_export(home, name, exported, held, ())
@@ -126,7 +120,7 @@ def check_export(
     kept: Iterable[SessionRecords],
     *,
     is_key_missing: bool = False,
-) -> Drill:
+) -> key_restore_test.Drill:
     """Test exported keys against the local sessions, and store the result for `doctor`. Raises UnavailableError."""
     files = chunks_of(home)
 
@@ -141,11 +135,13 @@ def check_export(
             ) from error
 
     now = wall_ms()
-    drill = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
+    drill = key_restore_test.check_exported_keys(
+        now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file)
+    )
     if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
-        drill = add_voting_key_fault(drill)
+        drill = key_restore_test.add_voting_key_fault(drill)
     if is_key_missing:
-        drill = replace(drill, faults=(KEYS_MISSING, *drill.faults)[:FAULTS_MAX])
+        drill = replace(drill, faults=(KEYS_MISSING, *drill.faults)[: key_restore_test.FAULTS_MAX])
     with explain_os_errors(f"{home.drill} cannot be written"):
-        save_key_test(home.drill, drill)
+        key_restore_test.save_key_test(home.drill, drill)
     return drill

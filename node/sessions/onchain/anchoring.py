@@ -28,7 +28,6 @@ from node.sessions.calls import AnchorTransaction, ChainSession, ChainStorage, S
 from node.sessions.onchain.commitments import ChunkCommitter
 from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.replication import Replication
-from node.sessions.summaries import Summary, read_row
 from node.store import Key, Store
 from pipeline.proofs.manifest import Head, Manifest, identity
 
@@ -119,11 +118,11 @@ class SessionAnchorer:
     async def _find_unfinished(self) -> None:
         """Find the sessions that have calls still to be queued."""
         async for key, value in self._store.scan(summaries.TABLE):
-            of = read_row(key, value)
+            of = summaries.read_row(key, value)
             if of is None or (of.network == self._network and not await self._is_settled(of)):
                 self._new.add(SessionId(bytes(key[1])))  # type: ignore[arg-type]
 
-    async def _is_settled(self, of: Summary) -> bool:
+    async def _is_settled(self, of: summaries.Summary) -> bool:
         for outbox in self.outboxes.values():
             if outbox.wants(call_key(of.session, CLOSE)):
                 is_refused = any(

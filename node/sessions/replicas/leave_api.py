@@ -3,7 +3,6 @@
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 from node.network_spec import calls
-from node.network_spec.calls import LeaveArguments, LeaveResult
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.replicas.review import SessionReview
 
@@ -19,7 +18,7 @@ class LeaveApi:
         """Register the handler."""
         control.register(calls.LEAVE, self._leave)
 
-    async def _leave(self, request: Request[LeaveArguments]) -> LeaveResult:
+    async def _leave(self, request: Request[calls.LeaveArguments]) -> calls.LeaveResult:
         """Start leaving if `for_good` is true, or cancel if it is false. Always return the progress."""
         wanted = request.args.get("for_good")
 

@@ -14,7 +14,6 @@ from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
 from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, NEWEST, Placement, session_replication
-from node.sessions.summaries import Summary, read_row
 from node.store import Key, Store
 from pipeline.proofs.deletion import read_deletion
 
@@ -83,9 +82,9 @@ class SessionProgress:
     async def _progress_of(self, key: Key, value: bytes) -> _CountedSession:
         session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
         try:
-            of = read_row(key, value) or await load_summary(self._library.store, session)
+            of = summaries.read_row(key, value) or await load_summary(self._library.store, session)
         except MalformedError:  # `verify` reports damaged records
-            of = Summary(session, Millis(int(key[0])), None, ())
+            of = summaries.Summary(session, Millis(int(key[0])), None, ())
         filed = await self._library.store.get(DOSSIERS, (session,))
         deletion = await self._library.store.get(DELETIONS, (session,))
         dossier = None if filed is None else unpack(Placement, filed).chunk
@@ -96,7 +95,7 @@ class SessionProgress:
         )
 
 
-async def load_summary(store: Store, session: SessionId) -> Summary:
+async def load_summary(store: Store, session: SessionId) -> summaries.Summary:
     """Compute the summary of a stored session from its records. Raises MalformedError."""
     kept = await load_one(store, session, with_heads=False)
     assert kept is not None

@@ -26,7 +26,6 @@ from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import RowSource, load, newest
 from node.sessions.replicas.placement import DOSSIERS, STANDING, Placement, read_copies_wanted
-from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
 TOTALS: Final[Key] = ("totals",)
@@ -67,7 +66,7 @@ def read_standing(row: bytes | None) -> ReplicationTally:
 
 
 def standing_of(
-    summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int], wanted: int = REPLICAS
+    summary: summaries.Summary, dossier: Digest | None, copies: Callable[[Digest], int], wanted: int = REPLICAS
 ) -> ReplicationTally:
     """Return the counts of a session that is not deleted, consistent with node/sessions/replicas/placement."""
     held = [min(wanted, copies(file)) for file in summary.files]
@@ -117,7 +116,7 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
     return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0), wanted)
 
 
-def _changed(reader: RowSource, counted: int) -> Iterator[Summary]:
+def _changed(reader: RowSource, counted: int) -> Iterator[summaries.Summary]:
     """Iterate over the sessions whose rows are missing or out of date."""
     if not counted:
         yield from newest(reader)
@@ -132,7 +131,7 @@ def _changed(reader: RowSource, counted: int) -> Iterator[Summary]:
         if uncounted <= 0 and at >= RECENT:
             break
     for key in keys:
-        if (summary := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
+        if (summary := summaries.read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
             yield summary
         elif (kept := load(reader, SessionId(bytes(key[1])))) is not None:  # type: ignore[arg-type]
             yield kept.summary()

@@ -35,7 +35,6 @@ from node.sessions.records import load_one, opened_at
 from node.sessions.replicas import replication_status
 from node.sessions.replicas.placement import DOSSIERS, STANDING, WANTED, CopiesWanted, Placement, read_copies_wanted
 from node.sessions.replicas.replication import Replication
-from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
 BATCH: Final = 64
@@ -250,8 +249,8 @@ class SessionReview:
         standing = replication_status.standing_of(summary, weakest, lambda file: copies[file] or 0, self._wanted.copies)
         return standing._replace(unsettled=int(not is_settled))
 
-    async def _summary(self, started: Millis, session: SessionId) -> Summary:
-        summary = read_row((started, session), self._store.peek(summaries.TABLE, (started, session)) or b"")
+    async def _summary(self, started: Millis, session: SessionId) -> summaries.Summary:
+        summary = summaries.read_row((started, session), self._store.peek(summaries.TABLE, (started, session)) or b"")
         if summary is None:
             kept = await load_one(self._store, session)
             assert kept is not None, "an opening is never removed"

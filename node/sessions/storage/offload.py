@@ -19,7 +19,6 @@ from node.log import EventLog
 from node.sessions import summaries
 from node.sessions.storage.offload_destination import OffloadSettings, destination_warnings
 from node.sessions.storage.tier_marker import TierMarker, TierRegistration
-from node.sessions.summaries import read_row
 from node.store import Key, Store
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
@@ -185,7 +184,7 @@ class ChunkOffloader:
         """Move chunks, oldest first, until the limit is met or the sessions end; return the bytes left here."""
         for text in [*position.open_sessions]:
             value = await self._store.get(summaries.TABLE, _key(text))
-            summary = None if value is None else read_row(_key(text), value)
+            summary = None if value is None else summaries.read_row(_key(text), value)
             if summary is not None:
                 here = await self._move_files(summary.files, here)
             if value is None or (summary is not None and here > self._limit):
@@ -205,7 +204,7 @@ class ChunkOffloader:
 
     def _local_files(self, rows: Sequence[tuple[Key, bytes]]) -> list[tuple[Key, list[Digest] | None]]:
         """Return each session's chunks that are on this disk, or None for a session that is not closed."""
-        read = ((key, read_row(key, value)) for key, value in rows)
+        read = ((key, summaries.read_row(key, value)) for key, value in rows)
         return [(key, summary and [*filter(self._chunks.is_local, summary.files)]) for key, summary in read]
 
     async def _move_files(self, files: Sequence[Digest], here: int) -> int:

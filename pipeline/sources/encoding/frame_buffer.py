@@ -11,7 +11,6 @@ import numpy as np
 from av.video.reformatter import Colorspace, VideoReformatter
 
 from pipeline.sources.encoding import cells
-from pipeline.sources.encoding.cells import CELL, Cells
 from pipeline.sources.encoding.encoders import WIDE_PIXELS, Search
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import GrabError, Picture
@@ -64,7 +63,7 @@ class Difference:
 class Changes(NamedTuple):
     """The difference between two frames."""
 
-    cells: Cells
+    cells: cells.Cells
     rects: Sequence[Rect]
     """Pixels that include those cells."""
     search: Search
@@ -79,11 +78,11 @@ class FrameBuffer:
         self.size = width + width % 2, height + height % 2
         """The size of the video. H.264 requires even sizes, so there may be a black row or column."""
         grid = cells.count(height), cells.count(width)
-        self.pixels: Pixels = np.zeros((CELL * grid[0], CELL * grid[1], 4), np.uint8)
+        self.pixels: Pixels = np.zeros((cells.CELL * grid[0], cells.CELL * grid[1], 4), np.uint8)
         """The picture, padded to whole cells."""
         self.frame = av.VideoFrame(*self.size, "yuv420p")
         self._planes = planes_of(self.frame)
-        self._changed: Cells = np.ones(grid, np.bool_)
+        self._changed: cells.Cells = np.ones(grid, np.bool_)
         self._smooth = self._scrolled = 0
         """The number of changed cells whose difference has no fine detail, and the longest scrolling distance."""
         self._is_empty = True
@@ -141,7 +140,7 @@ class FrameBuffer:
 
     def _scroll(self, block: Rect, new: Pixels, shift: int) -> list[Rect]:
         """Move what is already converted, which takes less time. Return the cells for which that was wrong."""
-        bottom = (self._whole.bottom - max(0, shift)) // CELL
+        bottom = (self._whole.bottom - max(0, shift)) // cells.CELL
         moved = block.within(Rect(block.left, cells.count(max(0, -shift)), block.right, bottom))
         if moved.is_empty:
             return [block]

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from pipeline.sources.encoding import cells
-from pipeline.sources.encoding.cells import CELL, Cells
 from pipeline.sources.rectangles import Rect
 from pipeline.video.tile_layer import Pixels, encode_image
 from pipeline.video.tiles import Region, TileCopy, TileImage, TileUpdate
@@ -25,13 +24,13 @@ _ROUND_MS: Final = 200
 """Cells settle in rounds, because examining a few of them costs almost as much as examining many."""
 DETAIL_MIN: Final = 150
 """The mean squared step in colour between neighbouring pixels above which subsampling alone costs about 37 dB."""
-NOISE_BYTES: Final = 2 * CELL * CELL
+NOISE_BYTES: Final = 2 * cells.CELL * cells.CELL
 """The compressed size of a cell above which it is noise, not text, and is left to the video."""
 _TEXT_BYTES: Final = 48
 """The usual compressed size of a cell of text."""
 _BATCH: Final = 256
 """The number of cells that are examined together, which fit into the CPU's cache."""
-_WITH_BORDER: Final = np.arange(-1, CELL + 1)
+_WITH_BORDER: Final = np.arange(-1, cells.CELL + 1)
 _SAMPLES: Final = 16
 _SHIFTS: Final = 3
 """How many cells are searched for in the stored picture, and how many scrolling distances are then tried."""
@@ -58,9 +57,9 @@ class Sharpener:
         self._frame = Rect(0, 0, *size)
         self._budget = budget
         self._cell_bytes = float(_TEXT_BYTES)
-        grid = pixels.shape[0] // CELL, pixels.shape[1] // CELL
+        grid = pixels.shape[0] // cells.CELL, pixels.shape[1] // cells.CELL
         self._changed_at = np.zeros(grid, np.int64)
-        self._unsettled: Cells = np.zeros(grid, np.bool_)
+        self._unsettled: cells.Cells = np.zeros(grid, np.bool_)
         self._pending = self._unsettled.copy()
         self._shown = self._unsettled.copy()
         self._stored = self._unsettled.copy()
@@ -72,7 +71,7 @@ class Sharpener:
         self.due: int | None = None
         """The time at which there is work without a further change of the screen, if any."""
 
-    def update(self, changed: Cells, at: int) -> TileUpdate:
+    def update(self, changed: cells.Cells, at: int) -> TileUpdate:
         """Return the update for the frame at time `at`, in which the given cells differ from the previous frame."""
         hidden = changed & self._shown
         self._shown &= ~changed
@@ -100,7 +99,7 @@ class Sharpener:
             waiting = self._changed_at[self._unsettled]
             self.due = max(int(waiting.min()) + SETTLE_MS, self._examined_at + _ROUND_MS) if waiting.size else None
 
-    def _settle(self, still: Cells) -> tuple[tuple[TileCopy, ...], tuple[Region, ...]]:
+    def _settle(self, still: cells.Cells) -> tuple[tuple[TileCopy, ...], tuple[Region, ...]]:
         """Decide about cells that have stopped changing. Return the copies and the regions to erase."""
         if not still.any():
             return (), ()
@@ -121,7 +120,7 @@ class Sharpener:
         self._pending |= missing
         return tuple(copies), self._regions(erased)
 
-    def _likely_shifts(self, missing: Cells) -> Iterator[int]:
+    def _likely_shifts(self, missing: cells.Cells) -> Iterator[int]:
         """Yield how far below their present place the missing cells may be stored. `missing` shrinks meanwhile."""
         if not missing.any() or not (self._stored & self._reusable).any():
             return
@@ -129,21 +128,21 @@ class Sharpener:
         positions = np.argwhere(missing).tolist()
         votes = Counter[int]()
         for row, column in positions[:: len(positions) // _SAMPLES + 1]:
-            left, top = CELL * column, CELL * row
-            strip = self._snapshot[:, left : left + CELL].tobytes()
-            if (offset := strip.find(self._pixels[top : top + CELL, left : left + CELL].tobytes())) >= 0:
-                votes[offset // (4 * CELL) - top] += 1
+            left, top = cells.CELL * column, cells.CELL * row
+            strip = self._snapshot[:, left : left + cells.CELL].tobytes()
+            if (offset := strip.find(self._pixels[top : top + cells.CELL, left : left + cells.CELL].tobytes())) >= 0:
+                votes[offset // (4 * cells.CELL) - top] += 1
         yield from (shift for shift, _ in votes.most_common(_SHIFTS))
 
-    def _matching(self, missing: Cells, shift: int) -> Cells:
+    def _matching(self, missing: cells.Cells, shift: int) -> cells.Cells:
         """Return the missing cells whose pixels every decoder has stored `shift` pixels further down."""
         matching = np.zeros_like(missing)
-        possible = Rect(0, cells.count(max(0, -shift)), missing.shape[1], (self._frame.bottom - shift) // CELL)
+        possible = Rect(0, cells.count(max(0, -shift)), missing.shape[1], (self._frame.bottom - shift) // cells.CELL)
         for band in cells.bands(missing):
             if not (block := band.within(possible if shift else band)).is_empty:
                 rect = cells.in_pixels(block)
                 same = ~cells.differing(self._pixels[rect.slices], self._snapshot[rect.moved(0, shift).slices])
-                for rows in {shift // CELL, cells.count(shift)}:
+                for rows in {shift // cells.CELL, cells.count(shift)}:
                     same &= self._reusable[block.moved(0, rows).slices]
                 matching[block.slices] = same
         return matching & missing
@@ -172,16 +171,16 @@ class Sharpener:
             self._reusable |= chosen
             return tuple(images.values())
 
-    def _encode(self, band: Rect, chosen: Cells) -> TileImage:
+    def _encode(self, band: Rect, chosen: cells.Cells) -> TileImage:
         rect = cells.in_pixels(band).within(self._frame)
         width, height = rect.size
-        is_opaque = chosen[band.slices].repeat(CELL, 0).repeat(CELL, 1)[:height, :width, None]
+        is_opaque = chosen[band.slices].repeat(cells.CELL, 0).repeat(cells.CELL, 1)[:height, :width, None]
         pixels = self._pixels[rect.slices].copy()
         pixels[..., 3] = 255
         pixels.view(np.uint32)[:] *= is_opaque
         return TileImage(Region(rect.left, rect.top, width, height), encode_image(pixels))
 
-    def _regions(self, flags: Cells) -> tuple[Region, ...]:
+    def _regions(self, flags: cells.Cells) -> tuple[Region, ...]:
         if not flags.any():
             return ()
         rects = (cells.in_pixels(block).within(self._frame) for block in cells.rectangles(flags))
@@ -190,10 +189,10 @@ class Sharpener:
 
 def _by_cell(pixels: Pixels) -> Pixels:
     """Return a view that is indexed by a cell's row and column."""
-    return pixels.reshape(-1, CELL, pixels.shape[1] // CELL, 4 * CELL).swapaxes(1, 2)
+    return pixels.reshape(-1, cells.CELL, pixels.shape[1] // cells.CELL, 4 * cells.CELL).swapaxes(1, 2)
 
 
-def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
+def _with_colour_detail(pixels: Pixels, among: cells.Cells) -> cells.Cells:
     """Return those of some cells whose colour changes sharply between pixels, also across their borders."""
     height, width, _ = pixels.shape
     words = pixels.view(np.uint32).ravel()
@@ -201,7 +200,7 @@ def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
     numbers = np.flatnonzero(among)
     for start in range(0, numbers.size, _BATCH):
         batch = numbers[start : start + _BATCH]
-        rows, columns = (CELL * part[:, None] + _WITH_BORDER for part in np.divmod(batch, among.shape[1]))
+        rows, columns = (cells.CELL * part[:, None] + _WITH_BORDER for part in np.divmod(batch, among.shape[1]))
         offsets = width * rows.clip(0, height - 1)[:, :, None] + columns.clip(0, width - 1)[:, None, :]
         blocks = words.take(offsets)[..., None].view(np.uint8)
         energy = np.zeros(batch.size, np.float32)
@@ -209,5 +208,5 @@ def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
             colour = np.subtract(blocks[..., channel], blocks[..., 1], dtype=np.float32)
             for steps in (colour[:, 1:] - colour[:, :-1], colour[:, :, 1:] - colour[:, :, :-1]):
                 energy += np.einsum("nij,nij->n", steps, steps)
-        mask.flat[batch] = energy > DETAIL_MIN * CELL * CELL
+        mask.flat[batch] = energy > DETAIL_MIN * cells.CELL * cells.CELL
     return mask
