@@ -24,7 +24,7 @@ def token_file(home: Home, *, is_shared: bool) -> Path:
 def open_desktop_portal(
     home: Home,
     display: str,
-    tell: Callable[[str], None],
+    notify: Callable[[str], None],
     *,
     is_shared: bool,
     window: bool,
@@ -42,7 +42,7 @@ def open_desktop_portal(
         choose_again=choose_again,
         applications=desktop_entries(),
         connectors=partial(_connectors, display),
-        tell=tell,
+        notify=notify,
     )
     return open_portal(options)
 

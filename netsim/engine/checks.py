@@ -12,7 +12,6 @@ from typing import Final, NamedTuple, TypeAlias
 
 from netsim.engine.fault_types import EVIDENCE, Cut
 from netsim.engine.faults import Plan
-from netsim.engine.nodes import Node
 from netsim.engine.world import StateMachineError, World
 
 CUT_EVIDENCE: Final = ("frames sent into a cut", "frames lost to a cut", "dials into a cut")
@@ -98,8 +97,3 @@ class FaultsTook(Check):
                 report(-1, f"{counter} were planned, but none happened")
         if self.cuts and not any(world.counts[counter] for counter in CUT_EVIDENCE):
             report(-1, "a cut was planned, but it never blocked a frame or a dial")
-
-
-def running(world: World) -> list[Node]:
-    """Return the running nodes, in order."""
-    return [node for node in world.nodes if node.up]

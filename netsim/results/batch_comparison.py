@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from netsim.results.batch import MACHINE, figures
 from netsim.results.comparison import SETTINGS, faults_differ, set_differently
-from netsim.results.lines import SummaryTable, format_with_table
+from netsim.results.lines import SummaryTable
 from netsim.results.significance import LEVEL, Estimate, estimate, holm, min_p_value, p_value, seeds_needed
 
 
@@ -86,11 +86,6 @@ def _differences(
         for run in runs
         if run.get("broken")
     ]
-
-
-def format_lines(compared: BatchComparison) -> list[str]:
-    """Return the lines for the terminal."""
-    return format_with_table(*summarize(compared))
 
 
 def summarize(compared: BatchComparison) -> tuple[list[str], SummaryTable]:

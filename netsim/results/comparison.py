@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from consensus.errors import LucidError
 from netsim.catalogue import SCENARIOS, UnknownScenarioError
 from netsim.engine.faults import without_empty_field
-from netsim.results.lines import SummaryTable, format_with_table
+from netsim.results.lines import SummaryTable
 from node.files.input_files import read_input
 from node.value_parsers import decode_text
 
@@ -145,11 +145,6 @@ def is_counter(name: str) -> bool:
 
 def _value(name: str, figures: Mapping[str, float]) -> float | None:
     return figures.get(name, 0 if is_counter(name) else None)
-
-
-def format_lines(compared: Comparison) -> list[str]:
-    """Return the lines for the terminal."""
-    return format_with_table(*summarize(compared))
 
 
 def summarize(compared: Comparison) -> tuple[list[str], SummaryTable]:

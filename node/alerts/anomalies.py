@@ -105,15 +105,15 @@ class RefusedGuests:
         self._now = now
         self._notify = notify
         self._times = deque[Millis](maxlen=REFUSED)
-        self._told = Millis(0)
+        self._alerted = Millis(0)
 
     def note(self) -> None:
         """Count one refused guest."""
         now = self._now()
         self._times.append(now)
-        if len(self._times) < REFUSED or now - self._times[0] > HOUR_MS or now - self._told < DAY_MS:
+        if len(self._times) < REFUSED or now - self._times[0] > HOUR_MS or now - self._alerted < DAY_MS:
             return
-        self._told = now
+        self._alerted = now
         message = (
             f"{REFUSED} guests were refused access to your desktop within an hour, so someone may be guessing "
             "invitations: end the session to cancel its invitations, "

@@ -36,7 +36,7 @@ class NodeWeek:
     blocks: int
     lucid: int
     """The LUCID earned by publishing the blocks."""
-    told: Sequence[Alert]
+    alerts: Sequence[Alert]
     wanted: Sequence[str]
     """The current problems, most severe first."""
     copies: int = REPLICAS
@@ -91,13 +91,13 @@ def _describe_storage(week: NodeWeek) -> Iterator[str]:
 
 
 def _describe_alerts(week: NodeWeek) -> Iterator[str]:
-    off = [alert for alert in week.told if alert.alert == "NodeDown"]
+    off = [alert for alert in week.alerts if alert.alert == "NodeDown"]
     if off:
         times = "" if len(off) == 1 else f", {len(off)} times"
         yield f"It was offline for {span(sum(alert.until - alert.since for alert in off))}{times}."
-    over = {alert.alert for alert in week.told if alert.state is AlertState.RESOLVED}
+    over = {alert.alert for alert in week.alerts if alert.state is AlertState.RESOLVED}
     words = {rule.alert: rule.says for rule in RULES}
-    fired = [alert for alert in week.told if alert.state is AlertState.FIRING and alert.alert != WEEKLY]
+    fired = [alert for alert in week.alerts if alert.state is AlertState.FIRING and alert.alert != WEEKLY]
     each = dict.fromkeys(
         f"{words.get(alert.alert, alert.says)}{' (resolved)' if alert.alert in over else ''}" for alert in fired
     )

@@ -42,8 +42,8 @@ def _adjust_clock(context: DaemonContext, fact: ClockOffset) -> None:
     elif clocks.verdict is ClockVerdict.OUTVOTED:
         context.log.warning("clock.off", ms=clocks.offset, peers=clocks.samples, mend="correct this machine's clock")
     elif clocks.verdict is ClockVerdict.TIED:
-        mend = "check the clocks of this machine and of the members that `lucid-node status` names"
-        context.log.warning("clock.disputed", ms=clocks.offset, peers=clocks.samples, mend=mend)
+        fix = "check the clocks of this machine and of the members that `lucid-node status` names"
+        context.log.warning("clock.disputed", ms=clocks.offset, peers=clocks.samples, mend=fix)
 
 
 def _report_twin(context: DaemonContext, _fact: object) -> None:
@@ -67,8 +67,8 @@ def _report_silence(context: DaemonContext, fact: Silent) -> None:
     """Log why the node is not signing at the moment."""
     if fact.until:
         reason = "the node's keys were restored from a backup or are signing elsewhere"
-        mend = "if another node is using these keys, stop it"
+        fix = "if another node is using these keys, stop it"
     else:
         reason = "the node's keys have signed on a chain of which it has no blocks"
-        mend = "let the node connect to a peer that has the chain"
-    context.log.warning("chain.silent", until_hour=fact.until or None, reason=reason, mend=mend)
+        fix = "let the node connect to a peer that has the chain"
+    context.log.warning("chain.silent", until_hour=fact.until or None, reason=reason, mend=fix)

@@ -58,11 +58,11 @@ class OnionRotator:
     async def run(self) -> None:
         """Publish address changes and rotate on schedule, until cancelled."""
         if self._days and self._is_named:
-            mend = "run `lucid-node onion rotate`, then `lucid-node network revise FILE --out NEW`"
+            fix = "run `lucid-node onion rotate`, then `lucid-node network revise FILE --out NEW`"
             self._log.warning(
                 "onion.named",
                 reason="the network file lists this onion address, so it is not rotated automatically",
-                mend=mend,
+                mend=fix,
             )
         while True:
             changed = self._onion.changed

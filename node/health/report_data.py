@@ -75,7 +75,7 @@ def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
         offered_bytes=status["replica_bytes_most"],
         blocks=len(rewards),
         lucid=sum(rewards),
-        told=alerts,
+        alerts=alerts,
         wanted=wanted,
     )
 

@@ -24,6 +24,7 @@ from node.net import loopback
 from node.network_spec.network_file import Carrier
 from node.tor.onion import BadOnionError, address_of
 from node.tor.transport import multiaddr, parse_multiaddr
+from node.value_parsers import compact
 
 PREFIX: Final = "lucid-join:"
 NETWORK_BYTES: Final = 20
@@ -69,10 +70,10 @@ def is_wrapped_link(words: Sequence[str]) -> bool:
 
 def _letters(text: str) -> str | None:
     """Return the text after the prefix. A double click selects a link without its prefix, so that may be missing."""
-    compact = _compact(text)
-    if match := _LINK.search(compact):
+    joined = compact(text)
+    if match := _LINK.search(joined):
         return match[1]
-    bare = _BARE_LINK.fullmatch(compact)
+    bare = _BARE_LINK.fullmatch(joined)
     return bare[1] if bare and b32decode(bare[1][:8].upper())[1] in _MEMBER_BYTES else None
 
 
@@ -129,7 +130,3 @@ def is_usable(address: bytes, carrier: Carrier) -> bool:
 
 def _checksum(data: bytes) -> bytes:
     return blake3(data).digest(_CHECKSUM_BYTES)
-
-
-def _compact(text: str) -> str:
-    return "".join(text.replace(">", " ").split()).lower()

@@ -27,7 +27,7 @@ from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.sources.pulse import RATE
 from pipeline.stream import Fragment, Gap, Piece
-from pipeline.video.boxes import BRAND, box
+from pipeline.video.boxes import BRAND, MATRIX, box
 
 SOURCES: Final = {"desktop": "@DEFAULT_MONITOR@", "mic": "@DEFAULT_SOURCE@"}
 """The sound sources, and the sound server's names for them."""
@@ -58,7 +58,6 @@ START_S: Final = 10.0
 
 _SILENT: Final = f"the sound server delivered nothing for {SILENT_S:g} s"
 _HEADER: Final = 7
-_MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 
 
 class NoSoundError(LucidError):
@@ -183,8 +182,8 @@ def segment_header() -> bytes:
     table = box(b"stbl", box(b"stsd", 0, 1, entry), *empty)
     media = box(b"minf", box(b"smhd", 0, 0), box(b"dinf", box(b"dref", 0, 1, box(b"url ", 1))), table)
     media = box(b"mdia", box(b"mdhd", 0, 0, 0, RATE, 0, 0x55C40000), box(b"hdlr", 0, 0, b"soun", 0, 0, 0, b"\0"), media)
-    shape = box(b"tkhd", 7, 0, 0, 1, 0, 0, 0, 0, 0, 0x1000000, _MATRIX, 0, 0)
-    head = box(b"mvhd", 0, 0, 0, RATE, 0, 0x10000, 0x1000000, 0, 0, _MATRIX, bytes(24), 2)
+    shape = box(b"tkhd", 7, 0, 0, 1, 0, 0, 0, 0, 0, 0x1000000, MATRIX, 0, 0)
+    head = box(b"mvhd", 0, 0, 0, RATE, 0, 0x10000, 0x1000000, 0, 0, MATRIX, bytes(24), 2)
     extends = box(b"mvex", box(b"trex", 0, 1, 1, SAMPLES, 0, 0))
     return box(b"ftyp", b"iso5", 512, b"iso5iso6mp41", BRAND) + box(b"moov", head, box(b"trak", shape, media), extends)
 

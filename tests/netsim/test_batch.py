@@ -14,12 +14,17 @@ import pytest
 from netsim.__main__ import main
 from netsim.results import batch
 from netsim.results.batch import FILE, MACHINE, Batch, SeedFailedError, figures, merge_results, play
-from netsim.results.batch_comparison import compare_batches, format_lines
+from netsim.results.batch_comparison import compare_batches, summarize
 from netsim.results.comparison import leaves
+from netsim.results.lines import format_with_table
 from netsim.scenario_kinds import KINDS, kind_of
 from tests.netsim.test_cli import QUICK, ROOT
 
 WORDS = ["bootstrap", *QUICK]
+
+
+def format_lines(compared) -> list[str]:
+    return format_with_table(*summarize(compared))
 
 
 def without_host_metrics(numbers: Any) -> Any:

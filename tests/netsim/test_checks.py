@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from consensus.ids import Millis
-from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward, judge, running
+from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward, judge
 from netsim.engine.fault_injection import crash, step_clock
 from netsim.engine.fault_types import Crash, Cut
 from netsim.engine.faults import Plan, apply
@@ -106,4 +106,4 @@ def test_first_violation_stops_run_at_its_timestamp() -> None:
 def test_running_excludes_crashed_nodes() -> None:
     stage = Stage(3)
     crash(stage.world, 1)
-    assert [node.index for node in running(stage.world)] == [0, 2]
+    assert [node.index for node in stage.world.nodes if node.up] == [0, 2]

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from netsim.__main__ import main
 from netsim.results.batch_comparison import compare_batches
-from netsim.results.comparison import InvalidResultError, Pair, compare, format_lines, read
+from netsim.results.comparison import InvalidResultError, Pair, compare, read, summarize
+from netsim.results.lines import format_with_table
 
 A: dict[str, Any] = {
     "scenario": "bootstrap",
@@ -26,6 +27,10 @@ A: dict[str, Any] = {
     "delivery_ms": {"p50": 300, "p99": None},
     "network": {"dials": 4},
 }
+
+
+def format_lines(compared) -> list[str]:
+    return format_with_table(*summarize(compared))
 
 
 def test_fault_plan_differences_are_reported() -> None:

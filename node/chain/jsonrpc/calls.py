@@ -63,8 +63,6 @@ class SimulatedCallResult(NamedTuple):
     output: bytes
     gas_used: int
     """The gas that a receipt would report."""
-    gas_spent: int
-    """The gas consumed before refunds."""
     fault: RpcError | None
 
 
@@ -145,14 +143,12 @@ class Simulation:
         state = self._state
         least = intrinsic_gas(asked.data, asked.access)
         if gas < least:
-            return SimulatedCallResult(
-                b"", gas, gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}")
-            )
+            return SimulatedCallResult(b"", gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}"))
         cost = asked.value + gas * asked.price
         has = state.get_balance(asked.sender)
         if cost > has:
             what = f"insufficient funds for gas * price + value: address {data(asked.sender)} have {has} want {cost}"
-            return SimulatedCallResult(b"", 0, 0, RpcError(REFUSED, what))
+            return SimulatedCallResult(b"", 0, RpcError(REFUSED, what))
         before = state.snapshot()
         try:
             made = self._apply(asked, gas - upfront_gas(asked.data, asked.access))
@@ -160,7 +156,7 @@ class Simulation:
             state.revert(before)
         spent = gas - made.get_gas_remaining()
         used = spent - min(made.get_gas_refund(), spent // REFUND_SHARE)
-        return SimulatedCallResult(bytes(made.output), max(used, floor_gas(asked.data)), spent, _fault_of(made))
+        return SimulatedCallResult(bytes(made.output), max(used, floor_gas(asked.data)), _fault_of(made))
 
     def _apply(self, asked: SimulatedCall, gas: int) -> Any:
         state = self._state

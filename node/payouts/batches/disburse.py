@@ -141,12 +141,12 @@ class PayoutSender:
                 self._outbox.retry(posted)
             self._report(file, "")
 
-            async def tell(done: int, problem: str) -> None:
+            async def report(done: int, problem: str) -> None:
                 self._report(file, problem)
                 await progress(done, len(posted), problem)
 
             funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
-            outcomes = await self._send_and_wait(funding, {}, 0, tell)
+            outcomes = await self._send_and_wait(funding, {}, 0, report)
             if lost := [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]:
                 path.unlink(missing_ok=True)
                 raise UnavailableError(
@@ -157,7 +157,7 @@ class PayoutSender:
             known = {*clearance.elsewhere, *clearance.withheld}
             fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
             withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
-            outcomes += await self._send_and_wait(payments, withheld, len(outcomes), tell)
+            outcomes += await self._send_and_wait(payments, withheld, len(outcomes), report)
             outcomes = await self._explain(file, outcomes, withheld)
             path.unlink(missing_ok=True)
             unpaid = [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]
@@ -186,7 +186,7 @@ class PayoutSender:
         posted: _Postings,
         withheld: Mapping[Digest, str],
         done: int,
-        tell: Callable[[int, str], Awaitable[None]],
+        report: Callable[[int, str], Awaitable[None]],
     ) -> list[PayoutResult]:
         """Send the transactions that are not withheld, and wait for their outcomes. Raises UnavailableError."""
         unsent = {key: signed for key, (_, signed) in self._unsent(posted).items()}
@@ -206,7 +206,7 @@ class PayoutSender:
                 )
             delays = [self._outbox.delays[key] for key in posted if key in self._outbox.delays]
             problem = _summary("{} delayed", delays) or _summary(_UNPAID, [row.reason for row in left_out.values()])
-            await tell(done + over, problem)
+            await report(done + over, problem)
             if over == len(results):
                 return results
             await trio.sleep(POLL_S)

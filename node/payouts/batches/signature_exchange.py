@@ -87,7 +87,7 @@ class SignatureExchange:
         self._may = may
         self._partners = partners
         self._log = log
-        self._told = dict[tuple[NodeId, str], tuple[Address, ...]]()
+        self._known_signers = dict[tuple[NodeId, str], tuple[Address, ...]]()
         """The signers whose signatures both sides have, by node and batch file name."""
         self._stirred = trio.Event()
         self._room = trio.CapacityLimiter(1)
@@ -118,7 +118,7 @@ class SignatureExchange:
             self._stirred = trio.Event()
             batches = await self._inbox.batches()
             names = {batch.path.name for batch in batches}
-            self._told = {key: signers for key, signers in self._told.items() if key[1] in names}
+            self._known_signers = {key: signers for key, signers in self._known_signers.items() if key[1] in names}
             for batch in batches:
                 await self._distribute(batch)
             with trio.move_on_after(RETRY_S):
@@ -134,7 +134,7 @@ class SignatureExchange:
         nodes = [*self._partners, *(node for node, account in self._registered() if account in may)]
 
         async def bring(node: NodeId) -> None:
-            if self._told.get((node, kept.path.name)) != _signers(kept.file):
+            if self._known_signers.get((node, kept.path.name)) != _signers(kept.file):
                 problems[node] = await self._exchange(node, kept)
             over.append(node)
             if request is not None:
@@ -184,7 +184,7 @@ class SignatureExchange:
                         await stream.write(NO + str(problem).encode())
                     else:
                         await stream.write(YES + pack(kept.file))
-                        self._told[stream.peer, kept.path.name] = _signers(kept.file)
+                        self._known_signers[stream.peer, kept.path.name] = _signers(kept.file)
             else:
                 await stream.write(NO + NOT_ADMITTED.encode())
         await stream.aclose()
@@ -204,7 +204,7 @@ class SignatureExchange:
             kept = await self._inbox.take(theirs)
         except (MalformedError, CommandError) as error:
             return None, str(error)
-        self._told[peer, kept.path.name] = _signers(theirs)
+        self._known_signers[peer, kept.path.name] = _signers(theirs)
         if kept.is_news:
             self._log.info("payout.batch", node=peer, month=theirs.batch.month, signatures=len(kept.file.approvals))
             self._stirred.set()

@@ -68,19 +68,6 @@ class UnreconciledError(UnavailableError):
         )
 
 
-async def income(tron: Tron, payouts: Payouts, span: PeriodSpan) -> int:
-    """Return the treasury's reconciled income in a payout period, in µUSDT, without using a cashbook.
-
-    Transfers from the treasury itself or from its routers do not count. Raises UnavailableError.
-    """
-
-    def span_of(period: int) -> PeriodSpan:
-        return span if period == span.period else PeriodSpan(period, span.ends, NEVER)
-
-    reader = TransferReader(tron, replace(payouts, first_month=span.period), span_of)
-    return (await reader.since_creation(await reader.solid_until(span)))[0].income
-
-
 class TransferReader:
     """Reads reconciled cashbook pages from TRON. Every method can raise UnavailableError."""
 

@@ -192,7 +192,7 @@ class _Recording:
         if shortage := check_space(chunks, source.total):
             warn(shortage)
         folder = self.home.journals.ensure(opening.session)
-        ledger: Ledger = HomeLedger(self.home, opening.session, tell=warn)
+        ledger: Ledger = HomeLedger(self.home, opening.session, notify=warn)
         if self.stamper is not None:
             ledger = self.stamper.wrap(ledger, opening.session)
         failures = list[Exception]()

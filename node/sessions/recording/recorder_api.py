@@ -46,7 +46,7 @@ class HomeLedger:
     home: Home
     session: SessionId
     _turn: trio.Lock = field(default_factory=trio.Lock)
-    tell: Callable[[str], None] = lambda _sentence: None
+    notify: Callable[[str], None] = lambda _sentence: None
     """Called with a message when records start to queue, and when the queue is empty again."""
     _waiting: deque[SpooledRecord] = field(default_factory=deque)
 
@@ -84,10 +84,10 @@ class HomeLedger:
                 append_to_spool(folder, spooled)
                 self._waiting.append(spooled)
                 if not have_waited:
-                    self.tell(f"recording continues without the node ({why}); the records are queued in {folder}")
+                    self.notify(f"recording continues without the node ({why}); the records are queued in {folder}")
             elif have_waited:
                 remove_spool(folder)
-                self.tell("the node has received the queued records of this session")
+                self.notify("the node has received the queued records of this session")
 
     async def _deliver(self, spooled: SpooledRecord, *, hurried: bool) -> str | None:
         """Deliver a record to the store. Return None, or the reason it is unavailable. Raises OSError on rejection."""

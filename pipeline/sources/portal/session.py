@@ -68,7 +68,7 @@ class PortalOptions:
     applications: Path | None = None
     """The user's directory of desktop entries."""
     connectors: Callable[[], Awaitable[Connectors]] = _no_connectors
-    tell: Callable[[str], None] = lambda _message: None
+    notify: Callable[[str], None] = lambda _message: None
     """Called with what the owner needs to know."""
 
 
@@ -198,7 +198,7 @@ class PortalSession:
         if self.is_window and not self.abilities.has_windows:
             raise PortalError("this desktop's portal cannot share a single window: leave --window out")
         if self._options.is_shared and not self.is_window and not self._with_input:
-            self._options.tell("this desktop's portal offers no remote control: guests can only watch")
+            self._options.notify("this desktop's portal offers no remote control: guests can only watch")
         if await self._ask_locked():
             raise PortalError(f"{LOCKED}: unlock it, and run the command again")
         with trio.move_on_after(DIALOG_S):
@@ -216,7 +216,7 @@ class PortalSession:
         # With one of its monitors switched off, a token gives a session that has input devices but no streams.
         if not streams and was_remembered:
             await dialog.close_session(self.bus, grant.handle)
-            self._options.tell("a monitor that you shared before is no longer available: choose again")
+            self._options.notify("a monitor that you shared before is no longer available: choose again")
             self._keep_token("")
             grant = await self._ask()
             streams = await self._select(grant)
@@ -225,7 +225,7 @@ class PortalSession:
             self._keep_token("")
             raise PortalError("the dialog did not share the screen: run the command again, and select a monitor")
         if self._with_input and not grant.devices:
-            self._options.tell(
+            self._options.notify(
                 "“Allow Remote Interaction” was off, so guests can only watch: to let them type and click, type "
                 "`allow`, and switch it on when the desktop asks again"
             )
@@ -260,7 +260,7 @@ class PortalSession:
         self._announce()
         steps = "pick the window" if self.is_window else "select the monitors"
         steps += ", switch on “Allow Remote Interaction” if guests may type and click" if self._with_input else ""
-        self._options.tell(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
+        self._options.notify(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
 
     def _keep_token(self, token: str, *, is_stored: bool = True) -> None:
         self._token = token
@@ -268,7 +268,7 @@ class PortalSession:
             try:
                 consent.store_token(self._options.token_file, token if is_stored else "")
             except OSError as problem:
-                self._options.tell(f"your consent cannot be remembered ({problem}): the desktop will ask again")
+                self._options.notify(f"your consent cannot be remembered ({problem}): the desktop will ask again")
 
     async def _select(self, grant: dialog.DesktopSession) -> tuple[PortalStream, ...]:
         """Name the streams, and return those to record. The chosen monitor is never replaced by another."""

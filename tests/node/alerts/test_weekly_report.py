@@ -27,7 +27,7 @@ def test_report_of_a_busy_week() -> None:
         offered_bytes=50 * 10**9,
         blocks=12,
         lucid=1_038,
-        told=(
+        alerts=(
             Alert("NodeDown", "it was off", state=AlertState.RESOLVED, since=BEGAN, until=Millis(BEGAN + 3 * HOUR_MS)),
             late,
             replace(late, state=AlertState.RESOLVED),

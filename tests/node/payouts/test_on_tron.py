@@ -8,10 +8,11 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
+from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import SIGNING
 from node.payouts.books.cashbook import Cashbook
 from node.payouts.books.cashbook_page import DESTROYED
-from node.payouts.books.income import TransferReader, ignore_progress, income
+from node.payouts.books.income import NEVER, TransferReader, ignore_progress
 from node.payouts.books.received import SeenPayment, find_payments
 from node.payouts.books.statement import Bookkeeper, Fund, funds_after
 from node.payouts.payrolls.payroll import PeriodSpan, payment_id
@@ -21,7 +22,7 @@ from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.routers import Caps, Disbursement
 from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, draft, txid
-from node.tron.worker_client import tron
+from node.tron.worker_client import Tron, tron
 from tests.node.network_spec.test_network_file import PAYOUTS
 from tests.node.payouts.payer import INCOME, SIGNERS, FixedPayroll, paying, sending
 from tests.node.sandbox.stage import PEOPLE, TRX
@@ -30,6 +31,19 @@ from tests.node.sandbox.test_process import _send
 pytestmark = pytest.mark.component
 LIMIT = 1_000 * TRX
 TREASURY, SHOP, WORKER = PEOPLE[:3]
+
+
+async def income(tron: Tron, payouts: Payouts, span: PeriodSpan) -> int:
+    """Return the treasury's reconciled income in a payout period, in µUSDT, without using a cashbook.
+
+    Transfers from the treasury itself or from its routers do not count. Raises UnavailableError.
+    """
+
+    def span_of(period: int) -> PeriodSpan:
+        return span if period == span.period else PeriodSpan(period, span.ends, NEVER)
+
+    reader = TransferReader(tron, replace(payouts, first_month=span.period), span_of)
+    return (await reader.since_creation(await reader.solid_until(span)))[0].income
 
 
 async def _call(box: RunningSandbox, contract: Address, data: bytes) -> SignedTransaction:

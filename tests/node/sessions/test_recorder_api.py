@@ -154,7 +154,7 @@ async def test_records_are_spooled_while_the_store_is_unavailable(
     made, home, said = small(), Home(tmp_path), list[str]()
     monkeypatch.setattr(remote, "PATIENCE_S", 0)
     ledger, folder = (
-        HomeLedger(home, made.opening.session, tell=said.append),
+        HomeLedger(home, made.opening.session, notify=said.append),
         home.journals.ensure(made.opening.session),
     )
     manifest = unpack(Signed, made.signed_manifest())
