@@ -13,7 +13,6 @@ class BackupApi:
         self._daily = daily
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.BACKUPS, self._backups)
 
     async def _backups(self, request: Request[calls.BackupsArguments]) -> calls.BackupsResult:

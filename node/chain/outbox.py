@@ -11,21 +11,22 @@ that was ever signed. A transfer therefore keeps its nonce until final blocks sh
 Source: docs/architecture.md.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from enum import Enum
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Digest, Millis
+from consensus.ids import Digest, Millis
 from consensus.records import pack
 from node.chain.contract_calls import Order, approve, pay
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.transactions import FEE_WEI, TIP_WEI, Transaction, hash_of, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.final_calls import FinalCall, FinalCalls, is_of_session
+from node.chain.follower import Chain
 from node.chain.mempool import DuplicateTransactionError
 from node.chain.outbox_rows import EARLIER_MAX, OUTBOX, WantedCall, read_wanted
 from node.log import EventLog
@@ -60,41 +61,10 @@ class CallStatus(NamedTuple):
     """That block's timestamp, in seconds."""
 
 
-class ChainPort(Protocol):
-    """The part of the chain that the outbox uses."""
-
-    head: Digest
-
-    @property
-    def final_number(self) -> int:
-        """The number of the latest final payload that is known to be an ancestor of the head."""
-
-    async def final_nonce(self, address: Address) -> int:
-        """Return an account's nonce as of the latest final payload."""
-
-    async def has_since(self, time: Millis) -> bool:
-        """Return whether all payloads since `time` are stored."""
-
-    async def account_of(self, address: Address) -> tuple[int, int]:
-        """Return an account's nonce and balance at the head."""
-
-    async def locations_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
-        """Return each transaction's block on the canonical branch, or None if it is not included."""
-
-    def waits(self, transaction: bytes) -> bool:
-        """Return whether a transaction is in the mempool."""
-
-    async def submit(self, data: bytes) -> Transaction:
-        """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
-
-    async def moved(self) -> None:
-        """Wait until the head changes."""
-
-
 class Outbox:
     """The durable queue of one account's outgoing transactions (calls), each identified by a key."""
 
-    def __init__(self, store: Store, chain: ChainPort, secret: bytes, chain_id: int, log: EventLog) -> None:
+    def __init__(self, store: Store, chain: Chain, secret: bytes, chain_id: int, log: EventLog) -> None:
         self._store = store
         self._chain = chain
         self._secret = secret

@@ -65,7 +65,6 @@ class PoolApi:
         self._network = participant.spec.network
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(pool_calls.POOLS, self._overview)
         control.register(pool_calls.CREATE_POOL, self._create)
         control.register(pool_calls.JOIN_POOL, self._join)

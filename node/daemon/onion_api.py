@@ -52,7 +52,6 @@ class OnionRotator:
         self._is_named = is_named
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.ONION_ROTATE, self._handle_rotate)
 
     async def run(self) -> None:

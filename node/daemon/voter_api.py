@@ -49,7 +49,6 @@ class VoterApi:
         self._participant = participant
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.MEMBERS, self._members)
         control.register(calls.ENDORSE, self._endorse)
         control.register(calls.RESUME_VOTING, self._resume_voting)

@@ -68,7 +68,6 @@ class FoundingApi:
         self._identity = identity
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(CREATE_NETWORK, self._create_network)
 
     async def _create_network(self, request: Request[CreateNetworkArguments]) -> NoFields:

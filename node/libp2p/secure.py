@@ -37,10 +37,9 @@ class NoiseSession(NamedTuple):
 class Identity:
     """The local node's keys for handshakes."""
 
-    def __init__(self, keys: KeyPair, noise_secret: bytes | None = None) -> None:
-        """Use `noise_secret` as this run's 32-byte X25519 key, or generate one."""
+    def __init__(self, keys: KeyPair) -> None:
         self._keys = keys
-        self._noise_secret = noise_secret or secrets.token_bytes(32)
+        self._noise_secret = secrets.token_bytes(32)  # this run's X25519 key
 
     async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId | None) -> NoiseSession:
         """Run the handshake as the initiator. Without `expected`, accept any peer.

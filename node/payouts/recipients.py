@@ -67,10 +67,10 @@ def check_recipient(to: Address, known: Mapping[Address, str], *, allow: Collect
     _refuse(to, recipient_problem(to, known, allow=allow))
 
 
-def read_recipient(text: str, known: Mapping[Address, str], *, allow: Collection[Address] = ()) -> Address:
+def read_recipient(text: str, known: Mapping[Address, str]) -> Address:
     """Parse and check an address that a user gave. Raises UsageError."""
     to = parse_recipient(text)
-    check_recipient(to, known, allow=allow)
+    check_recipient(to, known)
     return to
 
 

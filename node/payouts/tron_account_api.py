@@ -110,7 +110,6 @@ class TronAccountApi:
         }
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.TRON_ACCOUNT, self._account)
         control.register(calls.TRON_ORDER, self._order)
         control.register(calls.CHECK_TRANSACTION, self._check_transaction)

@@ -40,7 +40,6 @@ class SearchApi:
         self._usable_languages = ""
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.SEARCH, self._search)
 
     async def release_when_idle(self) -> None:

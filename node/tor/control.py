@@ -135,19 +135,13 @@ class TorControl:
         return pairs(await self.info("status/bootstrap-phase"))
 
     async def add_onion(
-        self,
-        seed: bytes,
-        ports: Mapping[int, Endpoint],
-        *,
-        readers: Sequence[str] = (),
-        streams_max: int = 0,
-        defend: bool = True,
+        self, seed: bytes, ports: Mapping[int, Endpoint], *, readers: Sequence[str] = (), streams_max: int = 0
     ) -> Onion:
         """Start publishing the onion service for `seed` and return its address without waiting.
 
         The service lasts as long as this connection. `ports` maps each virtual port to a local endpoint. If `readers`
         (client authorisation keys, see `onion.reader_key`) is given, only those clients can connect. `streams_max`
-        limits the streams per circuit, and a circuit that exceeds it is closed. `defend` requires proof of work under
+        limits the streams per circuit, and a circuit that exceeds it is closed. Clients must do proof of work under
         load, if tor supports it.
 
         Raises TorCommandError with code COLLISION if this tor already hosts the service.
@@ -158,9 +152,9 @@ class TorControl:
         words += [f"Port={port},{target(endpoint)}" for port, endpoint in ports.items()]
         words += [f"ClientAuthV3={reader}" for reader in readers]
         try:
-            reply = await self.command(" ".join([*words, *([_DEFENCE] if defend and self._has_pow else [])]))
+            reply = await self.command(" ".join([*words, *([_DEFENCE] if self._has_pow else [])]))
         except TorCommandError as refusal:
-            if refusal.code == COLLISION or not (defend and self._has_pow):
+            if refusal.code == COLLISION or not self._has_pow:
                 raise
             reply = await self.command(" ".join(words))
             self._has_pow = False

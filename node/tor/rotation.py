@@ -79,12 +79,10 @@ class RotatingOnion:
         save: Callable[[OnionKeys], None] = lambda _keys: None,
         *,
         now: Callable[[], Millis] = wall_ms,
-        seed: Callable[[], bytes] = lambda: secrets.token_bytes(32),
     ) -> None:
         self._tor = tor
         self._save = save
         self.now = now
-        self._seed = seed
         self._ports: Mapping[int, Endpoint] = {}
         self._readers: tuple[str, ...] = ()
         self._rotating = trio.Lock()
@@ -154,7 +152,7 @@ class RotatingOnion:
             if self.keys.old is not None:
                 await self._forget(self.keys.old)
             if self.keys.next is None:
-                self._commit(replace(self.keys, next=self._seed()))
+                self._commit(replace(self.keys, next=secrets.token_bytes(32)))
             seed = self.keys.next
             assert seed is not None
             await self._serve(seed)

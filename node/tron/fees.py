@@ -37,20 +37,13 @@ def limit_of(energy: int, prices: Prices) -> int:
 
 
 def fee_of(
-    raw: bytes,
-    account: TronAccount,
-    prices: Prices,
-    *,
-    energy: int = 0,
-    signatures: int = 1,
-    activates: bool = False,
-    extra: int = 0,
+    raw: bytes, account: TronAccount, prices: Prices, *, energy: int = 0, signatures: int = 1, activates: bool = False
 ) -> TronFee:
-    """Estimate a transaction's fee. `activates` is whether it creates an account; `extra` is any fixed fee in sun."""
+    """Estimate a transaction's fee. `activates` is whether it creates an account."""
     size = len(SignedTransaction(raw, (bytes(SIGNATURE_BYTES),) * signatures).wire) + RESULT_BYTES
     bandwidth = prices.activation if activates else size * prices.byte
     is_free = not activates and size <= max(account.bandwidth, account.free_bandwidth)
-    fixed = extra + (prices.multisig if signatures > 1 else 0)
+    fixed = prices.multisig if signatures > 1 else 0
     burned = max(0, energy - account.energy) * prices.energy
     return TronFee(
         energy, size, fixed + burned + (0 if is_free else bandwidth), fixed + energy * prices.energy + bandwidth

@@ -27,17 +27,10 @@ TOR_S: Final = 1200.0
 class ServedNode(ProgramCheck):
     """A node that runs as a systemd service. `status` requests the status from its daemon."""
 
-    def __init__(
-        self,
-        status: Callable[[], "DaemonStatus"],
-        versions: Versions,
-        well_s: float = HEALTHY_S,
-        tor_s: float = TOR_S,
-    ) -> None:
+    def __init__(self, status: Callable[[], "DaemonStatus"], versions: Versions, well_s: float = HEALTHY_S) -> None:
         super().__init__(versions)
         self._status = status
         self._well_s = well_s
-        self._tor_s = tor_s
 
     def restart(self) -> None:
         """Restart the service without waiting: re-executing the chain can take hours, and systemd tracks that."""
@@ -49,7 +42,7 @@ class ServedNode(ProgramCheck):
     def check_health(self, version: str) -> str:
         """Check that the new version starts, then watch the running node. Return the problem, or an empty string."""
         return super().check_health(version) or watch_service(
-            service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
+            service.state, self._answer, self._well_s, TOR_S, time.monotonic, time.sleep
         )
 
     def _answer(self) -> "DaemonStatus | None":

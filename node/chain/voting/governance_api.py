@@ -80,7 +80,6 @@ class GovernanceApi:
         self._now = now
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(governance_calls.GOVERNANCE, self._overview)
         control.register(governance_calls.GOVERN, self._govern)
 

@@ -61,7 +61,6 @@ class RequestApi:
         """The last payout period in which each account's fee share was recorded."""
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.PAYOUT_REQUESTS, self._show)
         control.register(calls.PERIOD_REQUESTS, self._list)
         control.register(calls.SET_PAYOUT_ADDRESS, self._set_address)

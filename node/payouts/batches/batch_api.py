@@ -49,7 +49,6 @@ class PayoutSetupApi:
         self._secret = secret
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.REVIEW_SETUP, self._review)
         control.register(calls.FOUND_PAYOUTS, self._set_up)
 
@@ -87,7 +86,6 @@ class PayoutPauseApi:
         self._keys = keys
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.PAUSE_PAYOUTS, self._pause)
 
     async def _pause(self, request: Request[calls.PausePayoutsArguments]) -> calls.PausePayoutsResult:
@@ -131,7 +129,6 @@ class BatchApi:
     _signers: Callable[[], Awaitable[Collection[Address]]]
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.PREPARE_BATCH, self._prepare)
         control.register(calls.REVIEW_BATCH, self._review)
         control.register(calls.SEND_BATCH, self._send)

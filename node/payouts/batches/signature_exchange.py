@@ -94,7 +94,6 @@ class SignatureExchange:
         swarm.serve_streams(PROTOCOL, self._serve_peer, STREAMS_A_PEER)
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.PASS_BATCH, self._handle_pass)
 
     async def _handle_pass(self, request: Request[WaitArguments]) -> StoredBatch:

@@ -48,7 +48,6 @@ class SigningApi:
     _tracker: RouterKeyTracker | None = None
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.PAYOUT_DUTIES, self._duties)
         control.register(calls.ATTEST_BATCH, self._attest)
         control.register(calls.SIGN_BATCH, self._sign)

@@ -35,7 +35,6 @@ class TreasuryBooks:
         self._payrolls = payrolls
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(TREASURY_STATEMENT, self._statement)
 
     async def final(self) -> FinalBooks:

@@ -90,7 +90,6 @@ class TreasuryOrderApi:
     _sending: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(order_calls.PREPARE_TREASURY_ORDER, self._prepare)
         control.register(order_calls.REVIEW_TREASURY_ORDER, self._review)
         control.register(order_calls.SEND_TREASURY_ORDER, self._send)

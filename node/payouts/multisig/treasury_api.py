@@ -36,7 +36,6 @@ class TreasuryApi:
     _signing: Callable[[], Awaitable[Collection[Address]]]
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.TREASURY_SIGNERS, self._signers)
         control.register(calls.SEND_SIGNED, self._send)
 

@@ -36,7 +36,6 @@ class PayrollApi:
         self._accounts = accounts
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.PAYROLL, self._payroll)
         control.register(calls.CHECK_PAYROLL, self._check)
         control.register(RECOMPUTE_PAYROLL, self._recompute)

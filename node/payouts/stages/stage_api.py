@@ -42,7 +42,6 @@ class StageApi:
         self._queue, self._queued = trio.open_memory_channel[stage_calls.StageArguments](1)
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(stage_calls.REVIEW_STAGE, self._review)
         control.register(stage_calls.ADD_STAGE, self._add)
         control.register(stage_calls.STAGE_PROGRESS, self._progress)

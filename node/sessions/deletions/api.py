@@ -27,7 +27,6 @@ class DeletionApi:
         self._freed = freed
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.DELETION_PLAN, self._plan)
         control.register(calls.DELETE, self._delete)
         control.register(calls.DELETE_UNKNOWN, self._delete_unknown)

@@ -18,7 +18,6 @@ class PlaybackKeyApi:
         self._secrets = secrets
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(key_calls.SESSION_KEY, self._key)
 
     async def _key(self, request: Request[key_calls.SessionKeyArguments]) -> key_calls.SessionKeyResult:

@@ -33,7 +33,6 @@ class AnnotationApi:
         self._now = now
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(calls.LABEL, self._label)
         control.register(calls.NOTE, self._note)
         control.register(calls.HOLD, self._hold)

@@ -37,7 +37,6 @@ class KeyApi:
         self._renewed = renewed
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         control.register(key_calls.EXPORT_KEYS, self._export)
         control.register(key_calls.DRILL_KEYS, self._drill)
         control.register(key_calls.ROTATE_KEYS, self._rotate)

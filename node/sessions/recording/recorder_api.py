@@ -125,7 +125,6 @@ class RecorderApi:
         self._kept = kept
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
         for call in (KEEP_OPENING, KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST):
             control.register(call, partial(self._keep, call.name))
 

@@ -15,7 +15,6 @@ class LeaveApi:
         self._review = review
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.LEAVE, self._leave)
 
     async def _leave(self, request: Request[calls.LeaveArguments]) -> calls.LeaveResult:

@@ -35,7 +35,6 @@ class RestoreApi:
     _presence: Presence
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
         control.register(calls.RESTORE, self._restore)
 
     async def _restore(self, request: Request[RestoreArguments]) -> RestoreResult:

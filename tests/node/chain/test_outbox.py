@@ -49,7 +49,7 @@ UUID, KEY = b"u" * 16, b"k" * 32
 
 
 class Branches:
-    """A ChainPort on a real EVM whose head is controlled by the test."""
+    """A stand-in for Chain on a real EVM whose head is controlled by the test."""
 
     def __init__(self, grant: bool = True) -> None:
         self.evm = Evm(MemoryRows(), SPEC)
