@@ -102,8 +102,8 @@ node.control -> node.sessions.replicas: leaving=leave_api
 node.control -> node.sharing: desks=desktop_api rendezvous visiting=tunnel_api
 node.control -> node.updates: judging=health_check
 node.daemon -> node.daemon: standalone_status=standalone
-node.daemon -> node.daemon.features: chain_features contacts_feature local_features network_features payout_features
-    payout_request_feature search_feature session_features
+node.daemon -> node.daemon.features: chain_features contacts_feature=network_features local_features network_features
+    payout_features payout_request_feature=payout_features search_feature=local_features session_features
 node.health -> node.health: check_sessions=monitor
 node.hosting -> node.sharing: agreements=reconnect_grants invitation messages=protocol passage=tunnel
     receipts=view_receipts reentry=reconnect

@@ -28,7 +28,7 @@ from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.daemon.features.search_feature import SearchFeature
+from node.daemon.features.local_features import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import UNAVAILABLE

@@ -20,10 +20,14 @@ import trio
 from node.daemon import host_events
 from node.daemon.context import DaemonContext, Rows
 from node.daemon.features.chain_features import AnchoringFeature, ChainFeature, RpcFeature
-from node.daemon.features.contacts_feature import ContactsFeature
-from node.daemon.features.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
-from node.daemon.features.payout_features import PayoutFeature, TronFeature, register_tron_calls
-from node.daemon.features.payout_request_feature import PayoutRequestFeature
+from node.daemon.features.network_features import (
+    ContactsFeature,
+    OnionFeature,
+    PeerFeature,
+    PresenceFeature,
+    WebFeature,
+)
+from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
 from node.daemon.features.session_features import DeletionFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
 from node.log import EventLog

@@ -1,10 +1,17 @@
-"""The wiring of the calls that need only the data directory, which the daemon serves with and without a network."""
+"""The wiring of search and of the calls that need only the data directory, with and without a network."""
 
 from collections.abc import Callable
+from functools import partial
+
+import trio
 
 from consensus.ids import Millis, SessionId
 from node.control.server import ControlServer
 from node.jobs.api import JobApi
+from node.log import EventLog
+from node.runtime.supervisor import SupervisedTasks
+from node.search.api import SearchApi
+from node.search.scheduler import IndexingScheduler
 from node.sessions.export.playback_api import PlaybackKeyApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
@@ -24,3 +31,18 @@ def register_local_calls(
     AnnotationApi(opened.store, annotations, now).register(control)
     JobApi(opened.home, opened.secrets).register(control)
     PlaybackKeyApi(opened.store, opened.secrets).register(control)
+
+
+class SearchFeature:
+    """The search of the owner's sessions."""
+
+    def __init__(self, opened: OpenHome, annotations: Annotations, control: ControlServer, log: EventLog) -> None:
+        self._scheduler = IndexingScheduler(opened, log)
+        self._scheduler.register(control)
+        self._api = SearchApi(opened, annotations, partial(trio.from_thread.run_sync, self._scheduler.wake))
+        self._api.register(control)
+
+    def start(self, tasks: SupervisedTasks) -> None:
+        """Start indexing in the background."""
+        tasks.keep("search index", self._scheduler.run)
+        tasks.keep("search", self._api.release_when_idle)

@@ -1,4 +1,4 @@
-"""The wiring of the TRON client and of payouts."""
+"""The wiring of the TRON client, of payouts, and of recipients' payout addresses and fee shares."""
 
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
@@ -7,6 +7,7 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import Address, NodeId
+from node.chain.follower import Chain
 from node.chain.voting.governance import signers_of
 from node.control.client import ask
 from node.control.declaration import DaemonCall
@@ -14,6 +15,7 @@ from node.daemon.context import DaemonContext
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.network_spec.payout_config import Payouts
+from node.payouts.address_requests.request_api import RequestApi
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.address_requests.requests import RequestBook
 from node.payouts.batches.batch_api import BatchApi, PayoutPauseApi, PayoutSetupApi
@@ -36,6 +38,7 @@ from node.payouts.stages.stage_plans import StageTools
 from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
 from node.runtime.supervisor import SupervisedTasks
+from node.sessions.onchain.anchoring import SessionAnchorer
 from node.transport_setup import tron_of
 from node.tron.outbox import POLL_S as TRON_LOOK_S
 from node.tron.outbox import TronOutbox
@@ -195,3 +198,21 @@ def _signature_exchange(context: DaemonContext, payouts: Payouts, tracker: Route
         partners,
         context.log,
     )
+
+
+class PayoutRequestFeature:
+    """The requests of all recipients (`book`), and the calls and the task that maintain this node's own."""
+
+    def __init__(
+        self, context: DaemonContext, chain: Chain, anchoring: SessionAnchorer, payrolls: PayrollCalculator
+    ) -> None:
+        opened = context.opened
+        now = context.host.clock.now
+        self.book = RequestBook(context.network, payouts_of(context.terms), chain, opened.home.payout_requests, now)
+        secret = opened.secrets.account_key
+        self._own = RequestApi(self.book, chain, anchoring.outboxes, secret, payrolls, context.tron, now)
+        self._own.register(context.control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start recording this node's requests. The accounts' outboxes must be loaded."""
+        tasks.keep("payout requests", self._own.run)
