@@ -82,6 +82,21 @@ _FIREFOX_OFFLINE: Final = {
     "network.connectivity-service.enabled": False,
     "datareporting.policy.dataSubmissionEnabled": False,
 }
+_FIREFOX_LEAN: Final = {
+    # Features of the browser that no page can observe, and that cost CPU time at every start.
+    "dom.ipc.processPrelaunch.enabled": False,
+    "browser.newtab.preload": False,
+    "browser.newtabpage.enabled": False,
+    "browser.pagethumbnails.capturing_disabled": True,
+    "browser.translations.enable": False,
+    "browser.ml.enable": False,
+    "browser.urlbar.quicksuggest.enabled": False,
+    "extensions.formautofill.addresses.supported": "off",
+    "extensions.formautofill.creditCards.supported": "off",
+    "extensions.webcompat.enabled": False,
+    "app.normandy.enabled": False,
+    "toolkit.telemetry.unified": False,
+}
 
 
 def firefox_downloads(folder: Path) -> dict[str, object]:
@@ -103,7 +118,7 @@ async def downloaded(folder: Path, pattern: str) -> Path:
 
 def write_firefox_profile(folder: Path, settings: Mapping[str, object] | None = None) -> None:
     """Write a new profile's preferences: the given settings, plus those that keep Firefox away from outside hosts."""
-    chosen = {**(settings or {}), **_FIREFOX_OFFLINE}
+    chosen = {**_FIREFOX_LEAN, **(settings or {}), **_FIREFOX_OFFLINE}
     lines = [f"user_pref({json.dumps(name)}, {json.dumps(value)});\n" for name, value in chosen.items()]
     (folder / "user.js").write_text("".join(lines))
 

@@ -74,7 +74,9 @@ def versioned() -> Iterator[type]:
     for path in sorted(
         path for package in ("consensus", "pipeline", "node") for path in (ROOT / package).rglob("*.py")
     ):
-        for item in ast.parse(path.read_text()).body:
+        if "VERSION:" not in (text := path.read_text()):
+            continue
+        for item in ast.parse(text).body:
             if isinstance(item, ast.ClassDef) and any(
                 isinstance(one, ast.AnnAssign) and ast.unparse(one.target) == "VERSION" for one in item.body
             ):

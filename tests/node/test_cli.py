@@ -6,6 +6,7 @@ import subprocess
 import sys
 from base64 import b64encode
 from collections.abc import Callable
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,10 @@ Typed = Callable[..., tuple[int, dict[str, Any], str]]
 
 @pytest.fixture
 def passphrase(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A passphrase file. New vaults get a cheap key derivation; the system tests use the real one."""
+    for copies_the_cost in ("pairing", "passphrases", "reconnect_phrase"):
+        import_module(f"node.wallet.{copies_the_cost}")
+    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     file = tmp_path / "passphrase"
     file.write_text("correct horse battery staple\n")
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
@@ -279,6 +284,7 @@ def test_read_commands_work_while_recording(home: Path, typed: Typed, tmp_path: 
 DAMAGED = """
 import io, json, os, sys
 from contextlib import redirect_stdout
+from importlib import import_module
 from pathlib import Path
 from node.cli import main
 

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,13 +12,19 @@ from consensus.ids import Millis, NodeId
 from node.cli import main
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
-from node.wallet.pairing import CODE_LETTERS, Offer, new_code, seal
+from node.wallet.pairing import CODE_LETTERS, Cost, Offer, new_code, seal
 from node.wallet.passphrases import unlock
 from tests.node.test_network_commands import Typed, typed
 
 __all__ = ["typed"]
 pytestmark = pytest.mark.component
 BARE = "--insecure-plaintext-keys"
+
+
+@pytest.fixture(autouse=True)
+def cheap_codes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lower the cost of the key derivation. tests/system/test_pairing.py uses the real one."""
+    monkeypatch.setattr("node.wallet.pairing.seal", partial(seal, cost=Cost(1, 8192)))
 
 
 @pytest.fixture

@@ -135,7 +135,8 @@ def test_no_viewer_ever_shows_a_tile_that_differs_from_the_screen(seed):
             for viewer in recording.viewers:
                 shown = viewer.layer.shown[:151, : WIDTH - 7]
                 is_tile = shown[..., 3] > 0
-                assert np.array_equal(shown[is_tile][:, :3], recording.screen[is_tile][:, :3])
+                differences = (shown ^ recording.screen).view("<u4")[..., 0] & 0xFFFFFF  # of the colour channels
+                assert not differences[is_tile].any()
     recording.rest()
     for viewer in recording.viewers:
         assert psnr(viewer.sharp[:151, : WIDTH - 7], recording.screen) >= LEGIBLE_DB

@@ -8,10 +8,13 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-import trio
+from node.runtime.startup import permanent_imports
 
-from node.runtime import entrypoint
-from node.testbed.sandbox.server import serve_sandbox
+with permanent_imports():
+    import trio
+
+    from node.runtime import entrypoint
+    from node.testbed.sandbox.server import serve_sandbox
 
 
 async def _serve(*words: str) -> NoReturn:

@@ -11,6 +11,7 @@ Source: java-tron, EnergyCost and VM.
 """
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from eth.constants import CREATE_CONTRACT_ADDRESS
@@ -120,13 +121,18 @@ class _Computation(CancunComputation):
     _precompiles = {address: does for address, does in FRONTIER_PRECOMPILES.items() if address[-1] != 3}  # noqa: RUF012
 
     def consume_gas(self, amount: int, reason: str) -> None:
-        super().consume_gas(amount + self._penalty(amount), reason)
+        self._gas_meter.consume_gas(amount + self._penalty(amount) if self._factor else amount, reason)
+
+    @cached_property
+    def _factor(self) -> int:
+        state: Any = self.state
+        return int(state.factors.get(self.msg.code_address or self.msg.storage_address, 0))
 
     def _penalty(self, amount: int) -> int:
         state: Any = self.state
-        penalty = amount * state.factors.get(self.msg.code_address or self.msg.storage_address, 0) // FACTOR_UNIT
+        penalty = amount * self._factor // FACTOR_UNIT
         state.penalty += penalty
-        return int(penalty)
+        return penalty
 
     def lend(self, amount: int) -> None:
         """Forward energy to a nested call without this contract's surcharge; the callee applies its own."""

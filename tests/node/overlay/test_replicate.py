@@ -57,22 +57,25 @@ NONCE = Digest(b"n" * 32)
 DATA = blake3(b"a sealed chunk").digest(length=3 * SEGMENT + 5)
 
 
-def state(thing: Any) -> Any:
-    """Return a comparable snapshot of a state machine, without its callbacks."""
+def state(thing: Any, seen: dict[int, int] | None = None) -> Any:
+    """Return a comparable snapshot of a state machine, without its callbacks. A shared part is described only once."""
+    seen = {} if seen is None else seen
     match thing:
-        case random.Random():
-            return thing.getstate()
-        case dict():
-            return [(state(key), state(value)) for key, value in thing.items()]
-        case list() | tuple():
-            return [state(item) for item in thing]
         case int() | bytes() | str() | None:
             return thing
+        case dict():
+            return [(state(key, seen), state(value, seen)) for key, value in thing.items()]
+        case list() | tuple():
+            return [state(item, seen) for item in thing]
         case _ if callable(thing):
             return None
-        case _:
-            names = [*getattr(thing, "__slots__", ()), *getattr(thing, "__dict__", {})]
-            return type(thing).__name__, [(name, state(getattr(thing, name))) for name in names if hasattr(thing, name)]
+        case _ if id(thing) in seen:
+            return "part", seen[id(thing)]
+    seen[id(thing)] = len(seen)
+    if isinstance(thing, random.Random):
+        return thing.getstate()
+    names = [*getattr(thing, "__slots__", ()), *getattr(thing, "__dict__", {})]
+    return type(thing).__name__, [(name, state(getattr(thing, name), seen)) for name in names if hasattr(thing, name)]
 
 
 def settled(size: int = 12, epochs: float = 2, **options: Any) -> tuple[World, Digest]:
