@@ -146,25 +146,30 @@ def _field(hint: Any, where: str) -> tuple[_Reader, _Writer]:
 def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Writer]:
     if kind is int and not limits:
         limits = (Between(0, (1 << 64) - 1),)
+    ranges = [(limit, *_range(limit, where)) for limit in limits]
 
     def check(value: Any) -> Any:
         if type(value) is not kind:
             raise MalformedError(f"{where} is not {kind.__name__}")
-        for limit in limits:
-            match limit:
-                case Size(size):
-                    fits = len(value) == size
-                case Most(count):
-                    fits = len(value) <= count
-                case Between(low, high):
-                    fits = low <= value <= high
-                case _:
-                    raise TypeError(f"{where}: {limit!r} is not a limit")
-            if not fits:
+        for limit, of_length, low, high in ranges:
+            if not low <= (len(value) if of_length else value) <= high:
                 raise MalformedError(f"{where} breaks its limit {limit}")
         return value
 
     return check, check
+
+
+def _range(limit: object, where: str) -> tuple[bool, int, int]:
+    """Return whether a limit applies to a value's length, and the lowest and highest number that it allows."""
+    match limit:
+        case Size(size):
+            return True, size, size
+        case Most(count):
+            return True, 0, count
+        case Between(low, high):
+            return False, low, high
+        case _:
+            raise TypeError(f"{where}: {limit!r} is not a limit")
 
 
 def _enum(kind: type[IntEnum], where: str) -> tuple[_Reader, _Writer]:
