@@ -55,7 +55,7 @@ async def visiting(guest, invitation, window, *options):
 
 async def expose_socket(window):
     await window.page.run(WATCH_SOCKET)
-    await window.until("window.socket")
+    await window.until("Boolean(window.socket)")
 
 
 async def send_as_modified_viewer(window, actions):
@@ -138,7 +138,7 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
     terminal = ["-geometry", "200x60+0+0", "-e", f"stty -icanon; cat > {received}"]
     async with (
         two_nodes(folder) as (owner, guest, daemon),
-        windowed(kind) as window,
+        windowed(kind, {"dom.disable_beforeunload": True}) as window,  # the question would keep the second tab open
         virtual_display(640, 360) as display,
         child(["xterm", "-display", display, *terminal]),
         program(owner, "share", "--display", display, "--policy", str(policy)) as sharing,
