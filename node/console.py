@@ -141,10 +141,19 @@ class Console:
             self.typed_reason = sys.stdin.readline().strip()
         return self.typed_reason
 
+    @property
+    def window(self) -> os.terminal_size:
+        """The size of the terminal, which for a command that is detaching is no longer on the standard output."""
+        try:
+            columns, lines = os.get_terminal_size(self.out.fileno())
+        except (OSError, ValueError):
+            columns = lines = 0
+        return shutil.get_terminal_size((columns or 80, lines or 24))
+
     def draw(self, picture: Callable[[int], str | None]) -> None:
         """Print a graphic that is rendered for the terminal's width. Print nothing to a pipe or a file."""
         if not self.as_json and self.out.isatty():
-            made = picture(shutil.get_terminal_size().columns)
+            made = picture(self.window.columns)
             if made is not None:
                 self._print(made)
 

@@ -1,6 +1,5 @@
 """What both `share` and `shares` print about links and guests."""
 
-import shutil
 from functools import partial
 from typing import Final
 
@@ -19,10 +18,10 @@ LINES_BELOW_QR: Final = 10
 """Room for the link and for what `share` prints before a guest arrives."""
 
 
-def _fitting_qr(text: str, columns: int) -> str | None:
+def _fitting_qr(text: str, columns: int, *, height: int) -> str | None:
     """Render a QR code unless its top would scroll out of the window, where no camera can read it."""
     code = render_qr(text, columns)
-    if code and (lines := code.count("\n") + 1 + LINES_BELOW_QR) > shutil.get_terminal_size().lines:
+    if code and (lines := code.count("\n") + 1 + LINES_BELOW_QR) > height:
         return f"For a QR code, run `lucid-node shares link` in a window of at least {lines} lines."
     return code
 
@@ -30,7 +29,7 @@ def _fitting_qr(text: str, columns: int) -> str | None:
 def print_invitation(console: Console, text: str, *, is_link: bool, watches: bool, lasts_ms: float) -> None:
     """Print a link or an invitation with its QR code."""
     guest = f"one {'view-only ' if watches else ''}guest"
-    console.draw(partial(_fitting_qr, text if is_link else text.upper()))
+    console.draw(partial(_fitting_qr, text if is_link else text.upper(), height=console.window.lines))
     if is_link:
         console.say(f"Link for {guest}, to be opened in Tor Browser within {span(lasts_ms)}:", "", f"  {text}", "")
     else:

@@ -21,14 +21,15 @@ from node.sessions.recording.recorder import Recorder
 from node.sharing.connections.guest_list import GuestState, ListedGuest
 from node.sharing.connections.guest_rights import Grants
 from node.sharing.connections.guests import LinkGuest
-from node.sharing.host.host_commands import HostCommand, HostCommandHandler, parse_command
+from node.sharing.host.host_commands import REFUSED, HostCommand, HostCommandHandler, parse_command
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 
 NAME_S: Final = 2.0
 """How long the question about a waiting guest waits for the name, which older viewers send a round trip later."""
-HELP: Final = """admit            let the waiting guest watch; `admit control` adds keyboard and mouse, and
-                 `admit full` also the clipboard and files; add NODE if several are waiting
+HELP: Final = """admit            let the waiting guest in with the session's rights; add NODE if several are waiting
+admit LEVEL      choose that guest's rights: `watch`, `control` (keyboard and mouse), or
+                 `full` (also the clipboard and files)
 refuse           turn the waiting guest away
 allow            let all guests use keyboard and mouse, or name other rights:
                  `allow paste` to paste here, `allow copy` to receive what is copied here,
@@ -122,7 +123,8 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
         if self._release or is_in_background():
             rights = f"may use: {grants.describe()}" if grants.allowed else "can only watch"
-            entry = "Each guest waits until you admit them." if grants.guest_list.asks else f"Guests {rights}."
+            unasked = f"Whoever opens it first gets in without a question (unlike with --admit ask). Guests {rights}."
+            entry = "Each guest waits until you admit them." if grants.guest_list.asks else unasked
             where = "" if self._release else " Commands can be typed here after `fg`."
             self.say(f"{entry} {ELSEWHERE}{where}")
         elif grants.guest_list.asks:
@@ -192,6 +194,8 @@ class _Prompt:
         whom = f" {guest.node.hex()[:6]}" if len(desktop.guest_list.waiting) > 1 else ""
         more = "" if guest.watches else f", `admit control{whom}`, `admit full{whom}` (with clipboard and files)"
         rights = desktop.grants.describe(guest.node) if desktop.grants.held(guest.node) else "watch only"
+        if desktop.grants.held(guest.node) - {Right.SOUND}:
+            more = f", `admit watch{whom}`{more}"
         self._console.say(guest.question)
         if is_in_background():
             short = guest.node.hex()[:6]
@@ -221,6 +225,8 @@ class _Prompt:
             )
         elif line in {"y", "yes", "n", "no"} and orders.desktop.guest_list.waiting:
             await self._execute("admit" if line.startswith("y") else "refuse", is_interactive=is_interactive)
+        elif line in {"end", "again"}:
+            self._console.say(f"Name a guest after it: `{line} NODE`. `who` lists the guests.")
         elif line == "say":
             self._console.say("Type your message after it: `say TEXT`.")
         elif line.split()[:1] in (["allow"], ["deny"]):
@@ -319,6 +325,8 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
         case "unanswered", {"question": question}:
             what = "has not answered the recording notice" if question == "consent" else "has had no answer from you"
             return f"{node} {what} within ten minutes, and can try again."
+        case "ended", {"reason": reason} if reason == REFUSED:
+            return f"{node} was refused, and cannot use that link or invitation again."
         case "ended", _:
             return f"The visit of {node} has ended: they cannot return without a new link or invitation."
         case "agreement", {"until": int(until)}:

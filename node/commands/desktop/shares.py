@@ -19,6 +19,7 @@ from node.sharing.calls import DeskArguments, DeskResult, DesktopRow, ListedGues
 from node.sharing.connections.guest_rights import Level
 from node.sharing.desktop_api import list_desktops
 from node.sharing.host.calls import InvitationText
+from node.sharing.host.host_commands import ONCE
 from node.sharing.running_share import RunningShare
 from pipeline.clock import wall_ms
 from pipeline.proofs.rights import RIGHT_NAMES
@@ -45,7 +46,7 @@ def _lines(row: DesktopRow, names: PeerNames) -> Iterator[str]:
     unused = format_count(len(row["invitations"]), "unused link")
     yield f"{short}  display {row['display']}  since {format_time(row['since'])}  {unused}{'  PAUSED' * row['paused']}"
     if row["allowed"]:
-        yield f"  Every admitted guest may use: {', '.join(row['allowed'])}"
+        yield f"  Allowed for the session: {_rights_text(row['allowed'], row['once'])}"
     for guest in row.get("guest_list", ()):  # a process that was started before an update has no list
         yield f"  {_guest_line(guest, names)}"
     for request in row["asks"]:
@@ -54,14 +55,17 @@ def _lines(row: DesktopRow, names: PeerNames) -> Iterator[str]:
         yield f"  A link that was already used has been tried again {format_count(reused, 'time')}."
 
 
+def _rights_text(rights: list[str], once: list[str]) -> str:
+    return ", ".join(f"{right} (once)" if right in once else right for right in rights)
+
+
 def _guest_line(guest: ListedGuestRow, names: PeerNames) -> str:
-    rights = [f"{right} (once)" if right in guest["once"] else right for right in guest["rights"]]
     parts = (
         names.title(guest["node"]),
         f"“{guest['name']}”" if guest["name"] else "",
         STATES[guest["state"]],
         f"code {guest['code']}" if "code" in guest and guest["state"] != "ended" else "",
-        "observer" if guest["watches"] else ", ".join(rights),
+        "observer" if guest["watches"] else _rights_text(guest["rights"], guest["once"]),
     )
     return "  ".join(filter(None, parts))
 
@@ -84,7 +88,9 @@ def _print_invitation(console: Console, invitation: InvitationText) -> None:
 
 def _invite(args: argparse.Namespace, home: Home, console: Console) -> int:
     share = trio.run(RunningShare.find, home, args.session)
-    text = _execute(share, {"session": share.session, "do": "invite", "watch": args.watch}, console)["invitation"]
+    text = _execute(share, {"session": share.session, "do": "invite", "watch": args.watch or bool(args.how)}, console)[
+        "invitation"
+    ]
     for invitation in trio.run(share.invitations):
         if invitation["invitation"] == text:
             _print_invitation(console, invitation)
@@ -98,7 +104,10 @@ def _change(args: argparse.Namespace, home: Home, console: Console) -> int:
     share = trio.run(RunningShare.find, home, args.session)
     command = DeskArguments(session=share.session, do=args.command_name.split()[-1], node=args.node or "")
     if "rights" in args:
-        command |= {"rights": args.rights, "once": args.once, "only": args.node is not None}
+        rights = [word for word in args.rights if word != ONCE]  # the words of the terminal of `share` work here too
+        command |= {"rights": rights, "once": args.once or ONCE in args.rights, "only": args.node is not None}
+    if "level" in args and not args.level and args.node in {*Level}:
+        command |= {"node": "", "level": args.node}
     if getattr(args, "level", None):
         command["level"] = args.level
     _execute(share, command, console)
@@ -169,6 +178,7 @@ def _define_link(parser: CommandParser) -> None:
 def _define_invite(parser: CommandParser) -> None:
     _describe(parser, _invite, "Each link or invitation admits one guest.", "", "--watch")
     parser.add_argument("--watch", action="store_true", help="invite an observer, who can only watch")
+    parser.add_argument("how", nargs="?", choices=["watch"], help="the same as --watch")
 
 
 def _define_admit(parser: CommandParser) -> None:

@@ -67,7 +67,8 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     if names_visit_file(args.what):
         if needs_session:
             raise UsageError(
-                f"{args.what} is a visit file, which has no chunks or anchors: use only --signer and --require signer"
+                f"{args.what} is a visit file, which has no chunks or anchors: use only --signer and --require signer. "
+                "Its view receipts are always checked; the owner checks theirs with `verify SESSION --seen`"
             )
         with progress_lines(console) as progress:
             visit = verify_visit_file(request, progress=progress)

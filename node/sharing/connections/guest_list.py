@@ -67,6 +67,8 @@ class ListedGuest:
         self.is_in = False
         """Whether the guest is approved and named in the manifest. Nothing passes before that."""
         self.is_connected = False
+        self.is_contested = False
+        """Whether another key has presented this guest's invitation, so that either may be the wrong person."""
         self.has_timed_out = False
         """Whether the last connection ended because a dialog expired."""
         self.ending = ""
@@ -134,20 +136,20 @@ class GuestList:
         return [guest for guest in self if guest.state is GuestState.WAITING]
 
     def find(self, text: str) -> ListedGuest:
-        """Return the guest whom the owner means by a prefix of an ID, or by a name. Raises UsageError."""
+        """Return the guest whom the owner means by the start of an ID, a name or a word of it. Raises UsageError."""
         wanted = text.casefold()
+        guests = [guest for guest in self if not guest.ending]
         matches = [
             guest
-            for guest in self
-            if wanted and not guest.ending and (guest.node.hex().startswith(wanted) or guest.name.casefold() == wanted)
+            for guest in guests
+            if wanted
+            and (guest.node.hex().startswith(wanted) or wanted in {(name := guest.name.casefold()), *name.split()})
         ]
         if len(matches) == 1:
             return matches[0]
-        raise UsageError(
-            f"{len(matches)} guests match {text}: type more of the ID"
-            if matches
-            else f"no guest has an ID that starts with {text[:64] or 'nothing'}, or their visit has already ended"
-        )
+        choices = ", ".join(guest.title for guest in matches or guests)
+        problem = f"{len(matches)} guests match" if matches else "no guest has the name or ID"
+        raise UsageError(f"{problem} “{text[:64]}”: {f'choose from {choices}' if choices else 'there are no guests'}")
 
     # ------------------------------------------------------------------ invitations
 
@@ -187,6 +189,8 @@ class GuestList:
             raise GuestRefusedError(self._closing)
         if invitation.node not in {None, node}:
             self.reused += 1
+            if invitation.node and (first := self._guests.get(invitation.node)):
+                first.is_contested = True
             if self.reused <= REUSES_NOTED_MAX:
                 self._note("reused", node=node.hex())
             raise GuestRefusedError(

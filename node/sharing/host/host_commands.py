@@ -197,7 +197,7 @@ class HostCommandHandler:
                 f"{'an observer' if order.watch else 'a guest'}?{given}{seen * bool(self.desktop.guests)}"
             )
         if order.do == "admit":
-            return f"{self._addressee(order).question} ({order.level or 'with the rights of the session'})."
+            return f"{self._recipient(order).question} ({order.level or 'with the rights of the session'})."
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (Right.KEYBOARD, Right.MOUSE)
@@ -205,7 +205,7 @@ class HostCommandHandler:
         if not possible:
             never = f"the policy of this session never allows {' or '.join(rights)}"
             raise CheckFailedError(self.desktop.grants.refusals.get(rights[0], never))
-        whom = self._addressee(order).title if order.only else "guests"
+        whom = self._recipient(order).title if order.only else "guests"
         return f"Allow {whom}: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
     def _reconnecting_guest(self, order: HostCommand) -> Guest:
@@ -234,10 +234,8 @@ class HostCommandHandler:
         return f"{others} may use: {grants.describe()}.{suspended}"
 
     def _admit(self, order: HostCommand) -> None:
-        guest, grants = self._addressee(order), self.desktop.grants
+        guest, grants = self._recipient(order), self.desktop.grants
         rights = order.level.rights if order.level else frozenset()
-        if rights:
-            _check_is_no_observer(guest)
         self.desktop.admit(guest, order.level)
         self._on_allow(rights)
         self._say(f"{guest.title} is admitted, sees this desktop and may use: {grants.describe(guest.node)}.")
@@ -247,9 +245,7 @@ class HostCommandHandler:
 
     async def _permit(self, order: HostCommand) -> None:
         is_allowed = order.do == "allow"
-        guest = self._addressee(order) if order.only else None
-        if guest and is_allowed and order.rights != (Right.SOUND,):
-            _check_is_no_observer(guest)
+        guest = self._recipient(order) if order.only else None
         refusals = list[str]()
         rights = order.rights or ((Right.KEYBOARD, Right.MOUSE) if is_allowed else tuple(Right))
         for right in rights:
@@ -272,11 +268,24 @@ class HostCommandHandler:
         """Return the guest whom a command is about. Raises UsageError."""
         guest_list = self.desktop.guest_list
         if order.node or order.do not in {"admit", "refuse"}:
-            return guest_list.find(order.node)
+            try:
+                return guest_list.find(order.node)
+            except UsageError as error:
+                if order.do != "admit" or order.level:
+                    raise
+                raise UsageError(f"{error}; the levels are {', '.join(Level)}") from None
         if len(waiting := guest_list.waiting) == 1:
             return waiting[0]
         names = ", ".join(guest.title for guest in waiting)
         raise UsageError(f"several guests are waiting: add the ID of one of {names}" if names else "nobody is waiting")
+
+    def _recipient(self, order: HostCommand) -> ListedGuest:
+        """Return the guest whose rights a command changes, if that guest can have them. Raises UsageError."""
+        guest = self._addressee(order)
+        is_grant = order.rights != (Right.SOUND,) if order.do == "allow" else order.level and order.level.rights
+        if guest.watches and is_grant:
+            raise UsageError(f"{guest.title} has a view-only invitation: send an ordinary one to give more rights")
+        return guest
 
     def print_hints(self) -> None:
         """Print the hints that apply to the current rights."""
@@ -322,8 +331,3 @@ class HostCommandHandler:
             once=[right for right in rights if grants.is_once(guest.node, right)],
         )
         return {**row, "by_link": guest.link.in_browser, "code": guest.link.code} if guest.link else row
-
-
-def _check_is_no_observer(guest: ListedGuest) -> None:
-    if guest.watches:
-        raise UsageError(f"{guest.title} has a view-only invitation: send an ordinary one to give more rights")

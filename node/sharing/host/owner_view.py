@@ -142,7 +142,8 @@ class OwnerView:
         )
         notices, label = self._offer.describe() if self._offer else ((), "")
         question = self._question()
-        notices += (REUSED,) * bool(shared.reused and not (question and question.text.endswith(REUSED)))
+        is_contested = any(guest.is_contested and not guest.ending for guest in shared.guest_list)
+        notices += (REUSED,) * bool(is_contested and not (question and question.text.endswith(REUSED)))
         notices += (NO_MARKERS,) * bool(self._area and shared.pointers and not self._desktop.has_markers)
         return DesktopView(guests, question, note, stays=self._stays, notices=notices, copy_label=label)
 
@@ -168,7 +169,7 @@ class OwnerView:
             return Question(key, f"{guest.title} asks for: {right}. Allow it?", REQUEST, is_blocking)
         offered = {"refuse", *self._levels(guest)}
         # The notification about a second use is held back while this one is open, which is when it matters.
-        text = f"{guest.question}. {REUSED}" if self._shared.reused else guest.question
+        text = f"{guest.question}. {REUSED}" if guest.is_contested else guest.question
         return Question(node, text, tuple(choice for choice in ADMISSION if choice[0] in offered), is_blocking)
 
     def _levels(self, guest: ListedGuest) -> list[Level]:

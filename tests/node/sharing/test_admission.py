@@ -126,7 +126,7 @@ async def test_a_level_gives_only_what_the_policy_permits(tmp_path, autojump_clo
         assert "Left out, because the policy of this session never allows keyboard." in owner.output
         await arrive(stage, KEYS[1], watches=True)
         with pytest.raises(UsageError, match="view-only invitation"):
-            await owner.execute(do="admit", level="control")
+            await typed(owner, "admit control")  # before any confirmation, although a guest has the mouse
 
 
 @pytest.mark.parametrize("state", ["invited", "waiting", "admitted", "away"])
@@ -197,7 +197,21 @@ async def test_second_uses_are_reported_but_cannot_fill_the_trail(autojump_clock
                 stage.desk.redeem(guest.secret, number.to_bytes(32, "big"))
         assert stage.desk.reused == REUSES_NOTED_MAX + 5
         assert [kind for kind, _ in stage.trail].count("reused") == REUSES_NOTED_MAX
-        assert [listed.node for listed in stage.desk.guest_list] == [ANN]
+        await arrive(stage, KEYS[1])
+        assert [(listed.node, listed.is_contested) for listed in stage.desk.guest_list] == [(ANN, True), (BOB, False)]
+
+
+async def test_a_guest_is_found_by_a_word_of_the_name_and_errors_list_the_choices(tmp_path, autojump_clock):
+    async with desktop_harness(asks=True) as stage:
+        owner = Owner(stage, tmp_path)
+        await arrive(stage, KEYS[0], "Ann Smith")
+        await arrive(stage, KEYS[1], "Bob Smith")
+        with pytest.raises(UsageError, match=r"2 guests match “smith”: choose from .*Ann Smith.*Bob Smith"):
+            await typed(owner, "end Smith")
+        with pytest.raises(UsageError, match="the levels are watch, control, full"):
+            await typed(owner, "admit contrl")
+        await typed(owner, "end Bob")
+        assert [state for state, _ in states(owner)] == ["waiting", "ended"]
 
 
 async def test_a_single_use_covers_one_item_until_it_has_arrived(autojump_clock):

@@ -126,7 +126,7 @@ async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> 
         stage.desk.grants.policy = replace(UNRESTRICTED, rights=("mouse",))
         for args, kind, message in (
             ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
-            ({"do": "end", "node": "ab"}, UsageError, "no guest has an ID that starts with ab"),
+            ({"do": "end", "node": "ab"}, UsageError, "no guest has the name or ID “ab”"),
             ({"do": "end"}, UsageError, "no guest"),
             ({"do": "again", "node": "ab", "days": 731}, UsageError, "1 to 730 days"),
         ):

@@ -78,6 +78,14 @@ async def test_guests_are_managed_without_a_daemon_and_each_command_is_logged(ho
     assert "soon" not in json.dumps(entries)
 
 
+async def test_words_of_the_share_terminal_work_too(home, shares):
+    async with shared(home) as stage:
+        await stage.connect(KEYS[0]).join(stage.desk.invite(1_000)[0])
+        assert (await shares("admit", "control"))[0] == 0
+        assert (await shares("allow", "download", "once"))[0] == 0
+        assert stage.desk.grants.labels(KEYS[0].public) == ("download (once)", "keyboard", "mouse")
+
+
 async def test_session_may_be_omitted_only_if_one_is_shared(home, shares):
     assert await shares() == (0, {"shares": []})
     assert (await shares("deny"))[0] == 3
