@@ -30,9 +30,19 @@ def test_small_file_is_saved_whole_each_time() -> None:
     assert saved == [[1, 3_000_007, 3_000_000], [1, 4_000_007, 4_000_000]]
 
 
-def test_full_part_is_cut_before_its_last_keyframe_and_freed() -> None:
-    saved = evaluate("(add(65, 10), [save(false), save(true)])")
-    assert saved == [[1, 60_000_007, 5_000_000], [2, 5_000_007, 5_000_000]]
+def test_full_part_is_cut_before_its_last_keyframe_and_freed_once_confirmed() -> None:
+    saved = evaluate("(add(65, 10), [save(false), (add(3, 1), file.confirmSaved(), save(true))])")
+    assert saved == [[1, 60_000_007, 65_000_000], [2, 8_000_007, 8_000_000]]
+
+
+def test_part_whose_download_was_cancelled_is_in_the_next_one() -> None:
+    saved = evaluate("(add(65, 10), save(false), add(3, 1), [save(false), save(true), file.isUnconfirmed])")
+    assert saved == [[1, 67_000_007, 68_000_000], [1, 68_000_007, 68_000_000], False]
+
+
+@pytest.mark.parametrize(("added", "left"), [(130, 135_000_000), (200, 190_000_000)])
+def test_confirming_frees_nothing_unsaved_after_blocks_were_dropped(added: int, left: int) -> None:
+    assert evaluate(f"(add(65, 10), save(false), add({added}, 10), file.confirmSaved(), file.size)") == left
 
 
 def test_oldest_blocks_are_dropped_up_to_a_keyframe_past_the_limit() -> None:

@@ -2,7 +2,7 @@
 import { type Bytes, formatSize, hex, isZero, join, same, unhex } from "../bytes.ts"
 import { byId, messageOf, onClick, saveFile, setEnabled, setText, setVisible } from "../dom.ts"
 import { type Frame, taggedBox } from "../mp4.ts"
-import { notify } from "../notices.ts"
+import { dismissNote, notify } from "../notices.ts"
 import { type Delivery, hash, openDelivery, type Session } from "../proofs.ts"
 import { onMessage } from "./connection.ts"
 import { digestOf } from "./digests.ts"
@@ -106,7 +106,7 @@ function store(delivery: Delivery, items: Item[], signed: Bytes): void {
     hasDropped = true
     const limit = formatSize(FILE_BYTES_MAX)
     notify(`Your file of this visit has reached ${limit}, so its oldest video is being dropped. Press Save.`, true)
-  } else if (visitFile.size >= PART_BYTES && !hasAskedToSave) {
+  } else if (visitFile.size >= PART_BYTES && !hasAskedToSave && !visitFile.isUnconfirmed) {
     hasAskedToSave = true
     notify(`Your file of this visit has reached ${formatSize(PART_BYTES)}. Press Save to store this part.`, true)
   }
@@ -115,6 +115,7 @@ function store(delivery: Delivery, items: Item[], signed: Bytes): void {
 
 function show(): void {
   setEnabled("save", visitFile.hasVideo)
+  setVisible("saved", visitFile.isUnconfirmed)
   setVisible("evidence", visitFile.hasVideo || Boolean(problem))
   setVisible("card-evidence", visitFile.hasVideo && visit.isOver)
   setText("evidence-size", formatSize(visitFile.size))
@@ -125,6 +126,14 @@ function save(): void {
   const { part, content } = visitFile.save(visit.isOver)
   saveFile(`lucid-visit-${sessionName}-part${part}.mp4`, content)
   hasAskedToSave = hasDropped = false
+  if (visitFile.isUnconfirmed)
+    notify(`Once part ${part} is on your disk, press “Part is saved” to free its memory. Otherwise save again.`, true)
+  show()
+}
+
+function confirmSaved(): void {
+  visitFile.confirmSaved()
+  dismissNote()
   show()
 }
 
@@ -151,4 +160,5 @@ export function setUpEvidence(): void {
   onMessage(Kind.chat, (line) => addItem({ content: taggedBox("lucid-ch", line) }))
   onMessage(Kind.delivery, onDelivery)
   for (const id of ["save", "card-save"]) onClick(id, save)
+  onClick("saved", confirmSaved)
 }

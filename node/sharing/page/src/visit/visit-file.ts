@@ -21,6 +21,12 @@ export class VisitFile {
   private blocks: Block[] = []
   private part = 1
   private needsKeyframe = true
+  /** How many of the oldest blocks are in a full part whose download the guest has yet to confirm. */
+  private unconfirmed = 0
+
+  get isUnconfirmed(): boolean {
+    return this.unconfirmed > 0
+  }
 
   get hasVideo(): boolean {
     return this.blocks.some((block) => block.header)
@@ -47,23 +53,24 @@ export class VisitFile {
     this.needsKeyframe = true
   }
 
-  /**
-   * Return the current part and its number. A page cannot tell whether a download was cancelled, so blocks are freed
-   * only when the part is full and more are to come.
-   */
+  /** Return the current part and its number. It is kept, because a page cannot tell if a download was cancelled. */
   save(isFinal: boolean): { part: number; content: Blob } {
     const cut = this.blocks.findLastIndex((block) => block.startsWithKeyframe)
     const isCut = !isFinal && this.size >= PART_BYTES && this.blocks.slice(0, cut).some((block) => block.header)
     this.hasUnsaved = isCut
-    return isCut
-      ? { part: this.part++, content: assemble(this.remove(cut)) }
-      : { part: this.part, content: assemble(this.blocks) }
+    this.unconfirmed = isCut ? cut : 0
+    return { part: this.part, content: assemble(isCut ? this.blocks.slice(0, cut) : this.blocks) }
   }
 
-  private remove(count: number): Block[] {
-    const removed = this.blocks.splice(0, count)
-    for (const block of removed) this.size -= block.content.length
-    return removed
+  /** Free the full part that was last saved, and start the next one. */
+  confirmSaved(): void {
+    this.remove(this.unconfirmed)
+    this.part++
+  }
+
+  private remove(count: number): void {
+    for (const block of this.blocks.splice(0, count)) this.size -= block.content.length
+    this.unconfirmed = Math.max(0, this.unconfirmed - count)
   }
 }
 
