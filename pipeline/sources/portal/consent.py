@@ -1,6 +1,5 @@
 """The remembered consent: the portal's restore token, and the application ID to which the desktop binds it."""
 
-import uuid
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -26,9 +25,10 @@ _STORE: Final = "org.freedesktop.impl.portal.PermissionStore"
 
 
 def load_token(file: Path) -> str:
-    """Return the stored token, or "" if there is no usable one. The portal refuses anything but a UUID."""
+    """Return the stored token, or "" if there is no usable one. Only the portal knows a token's format."""
     with suppress(OSError, ValueError):
-        return str(uuid.UUID(file.read_text("ascii").strip()))
+        token = file.read_bytes().decode().removesuffix("\n")
+        return "" if "\0" in token else token  # the bus disconnects a client that sends NUL in a string
     return ""
 
 

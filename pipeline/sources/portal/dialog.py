@@ -23,6 +23,7 @@ CLOSE_S: Final = 2.0
 BACK_ENDS: Final = "xdg-desktop-portal-gnome for GNOME or xdg-desktop-portal-kde for KDE Plasma"
 
 _PLASMA: Final = f"{BACK_END}.kde"
+_INVALID_ARGUMENT: Final = f"{PREFIX}Error.InvalidArgument"
 _MONITOR: Final = 1
 _WINDOW: Final = 2
 _POINTER_EMBEDDED: Final = 2
@@ -135,8 +136,11 @@ async def start_session(
             with suppress(PortalError):  # the answer to Start then says that there is no clipboard
                 await bus.call(SERVICE, PATH, f"{PREFIX}Clipboard.RequestClipboard", "oa{sv}", handle, {})
         answer = await _request(bus, f"{kind}.Start", "os", handle, "")
-    except BaseException:
+    except BaseException as problem:
         await close_session(bus, handle)
+        # An unknown token is ignored, but one that is damaged or has another version's format is an error.
+        if token and isinstance(problem, PortalError) and problem.name == _INVALID_ARGUMENT:
+            return await start_session(bus, abilities, "", with_input=with_input, window=window)
         raise
     streams = [_stream(node, _plain(properties)) for node, properties in answer.get("streams", ())]
     return DesktopSession(

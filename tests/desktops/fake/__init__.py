@@ -1,7 +1,7 @@
 """A fake GNOME 48: a private session bus, a real PipeWire, and one process that plays shell and portal.
 
 It is written from the portal's documentation and source (xdg-desktop-portal 1.20) and from what real GNOME does.
-tests/desktops/test_contract.py holds both to the same behaviour.
+tests/desktops/test_contract.py holds both to the same behaviour. It can also play the other rows of `VERSIONS`.
 """
 
 import pickle
@@ -15,6 +15,7 @@ from typing import Any
 from pipeline.child import child
 from tests.desktops.bus import PRIVATE_BUS, Bus, open_bus, path_of
 from tests.desktops.desktop import MONITORS, Desktop, Size, session_folder, session_variables, with_variables
+from tests.desktops.fake.versions import DEFAULT, VERSIONS
 from tests.system.waiting import awaited, within
 
 CONTROL = "org.lucid.FakeDesktop"
@@ -61,13 +62,15 @@ class _RemoteOwner:
 
 
 @asynccontextmanager
-async def fake_gnome(monitors: Sequence[Size] = MONITORS, *, lacking: Collection[str] = ()) -> AsyncIterator[Desktop]:
+async def fake_gnome(
+    monitors: Sequence[Size] = MONITORS, *, lacking: Collection[str] = (), version: str = DEFAULT
+) -> AsyncIterator[Desktop]:
     """Start the fake desktop. Its owner has the additional methods of `FakeOwner`."""
     assert set(lacking) <= PARTS
     missing = [tool for tool in ("dbus-daemon", "pipewire", "wireplumber") if not shutil.which(tool)]
     assert not missing, f"{', '.join(missing)} not found: run ./lucid setup test"
     with session_folder() as folder:
-        env, runtime = session_variables(folder, "GNOME"), folder / "runtime"
+        env, runtime = session_variables(folder, "KDE" if VERSIONS[version].is_plasma else "GNOME"), folder / "runtime"
         private = {
             "HOME": f"{folder}/home",
             "XDG_CONFIG_HOME": f"{folder}/home/.config",
@@ -87,7 +90,7 @@ async def fake_gnome(monitors: Sequence[Size] = MONITORS, *, lacking: Collection
 
             await start("bus", "dbus-daemon", "--nofork", f"--config-file={folder}/bus.conf", "--print-address=2")
             await awaited("session bus", lambda: b"unix:path" in (folder / "bus.log").read_bytes())
-            settings = repr((str(folder), list(monitors), list(lacking)))
+            settings = repr((str(folder), list(monitors), [*lacking, *VERSIONS[version].lacking], version))
             await start("shell", sys.executable, "-m", "tests.desktops.fake.process", settings)
             if "pipewire" not in lacking:
                 await start("pipewire", "pipewire")

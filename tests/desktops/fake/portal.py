@@ -4,6 +4,7 @@ Source: xdg-desktop-portal 1.20 (src/screen-cast.c, remote-desktop.c, xdp-sessio
 tests/desktops/test_contract.py observes it.
 """
 
+import base64
 import re
 import socket
 import uuid
@@ -16,11 +17,12 @@ import trio
 from jeepney import message_bus
 from PIL import Image
 
-from tests.desktops.bus import BACKEND_NAME, PORTAL, PORTAL_PATH
+from tests.desktops.bus import PORTAL, PORTAL_PATH
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE
 from tests.desktops.fake.producer import Producer
 from tests.desktops.fake.session import ALL_DEVICES, MONITOR, WINDOW, Cast, Consent, Session
 from tests.desktops.fake.shell import Monitor, Shell
+from tests.desktops.fake.versions import Version
 from tests.desktops.service import ACCESS_DENIED, FAILED, UNKNOWN_METHOD, Call, CallError, Service, Variants
 
 PORTAL_FAILED = "org.freedesktop.portal.Error.Failed"
@@ -47,7 +49,10 @@ def options_of(given: Variants, **types: str) -> dict[str, Any]:
 
 
 class Portal:
-    def __init__(self, service: Service, backend: Service, shell: Shell, lacking: Collection[str]) -> None:
+    def __init__(
+        self, service: Service, backend: Service, shell: Shell, lacking: Collection[str], version: Version
+    ) -> None:
+        self.version = version
         self.service, self.shell, self._backend, self._lacking = service, shell, backend, lacking
         self.sessions = dict[str, Session]()
         self.dialogs, self.dialogs_shown = list[Dialog](), 0
@@ -68,7 +73,7 @@ class Portal:
             service.properties["org.freedesktop.host.portal.Registry"] = {"version": ("u", 1)}
         self.describe("Inhibit", version=3)
         self.offer("Inhibit.Inhibit", "sua{sv}", "o", self._inhibit)
-        self.describe("ScreenCast", version=5, AvailableSourceTypes=7, AvailableCursorModes=7)
+        self.describe("ScreenCast", version=version.screen_cast, AvailableSourceTypes=7, AvailableCursorModes=7)
         self.describe("RemoteDesktop", version=1 if "tokens" in lacking else 2, AvailableDeviceTypes=ALL_DEVICES)
         for name, is_remote_desktop in (("ScreenCast", False), ("RemoteDesktop", True)):
             self.offer(f"{name}.CreateSession", "a{sv}", "o", partial(self._create, is_remote_desktop))
@@ -113,7 +118,7 @@ class Portal:
         for session in self.sessions.values():
             session.is_orphan = True
             self._end(session)
-        await self._backend.bus.ask_daemon(message_bus.ReleaseName(BACKEND_NAME))
+        await self._backend.bus.ask_daemon(message_bus.ReleaseName(self.version.bus_name))
 
     async def watch_callers(self, task_status: trio.TaskStatus[None]) -> None:
         """End what belongs to a connection when it leaves the bus."""
@@ -198,7 +203,7 @@ class Portal:
         async def create(_handle: str) -> Response:
             is_restarting, self._is_backend_down = self._is_backend_down, False
             if is_restarting:  # the bus starts the back end, which has not yet found Mutter
-                await self._backend.own(BACKEND_NAME)
+                await self._backend.own(self.version.bus_name)
             if is_remote_desktop and (self.shell.is_locked or is_restarting):
                 return OTHER, {"session_handle": ("s", session.handle)}
             self.sessions[session.handle] = session
@@ -240,7 +245,8 @@ class Portal:
             raise CallError(INVALID_ARGUMENT, f"Invalid persist mode {session.persist_mode:x}")
         if (token := given.get("restore_token")) is None:
             return
-        if not re.fullmatch(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}", token):
+        is_uuid = re.fullmatch(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}", token)
+        if not is_uuid and (self.version.has_uuid_tokens or not re.fullmatch(r"[A-Za-z0-9_]+", token)):
             raise CallError(INVALID_ARGUMENT, "Restore token is not a valid UUID string")
         for holder in (session.sender, self._app_ids[session.sender]):
             if consent := self.tokens.pop((holder, session.is_remote_desktop, token), None):
@@ -291,7 +297,7 @@ class Portal:
             if session.wants_clipboard:
                 results["clipboard_enabled"] = ("b", consent.has_clipboard)
         if remember and session.persist_mode:
-            token = session.token or str(uuid.uuid4())
+            token = session.token or self._new_token()
             holder = self._app_ids[session.sender] if session.persist_mode == PERSISTENT else session.sender
             self.tokens[holder, session.is_remote_desktop, token] = consent
             results["restore_token"] = ("s", token)
@@ -300,6 +306,11 @@ class Portal:
             self._end(session)
             return OTHER, {}
         return SUCCESS, results
+
+    def _new_token(self) -> str:
+        if self.version.has_uuid_tokens:
+            return str(uuid.uuid4())
+        return base64.b64encode(uuid.uuid4().bytes, b"__").decode().rstrip("=")
 
     async def _ask(self, session: Session) -> Dialog:
         self.dialogs.append(dialog := Dialog(session))
@@ -329,6 +340,8 @@ class Portal:
         about: Variants = {"id": ("s", str(len(session.casts))), "source_type": ("u", MONITOR if monitor else WINDOW)}
         about |= {"position": ("(ii)", (monitor.x, 0))} if monitor else {}
         about["size"] = ("(ii)", monitor.size if monitor else size)
+        about["mapping_id"] = ("s", str(uuid.uuid4()))
+        about = {key: about[key] for key in about if key in {"size", "source_type", *self.version.stream_properties}}
         session.casts.append(Cast(node, producer, monitor, monitor and monitor.geometry))
         return node, about
 

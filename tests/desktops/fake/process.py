@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from tests.desktops.bus import BACKEND_NAME, PORTAL_NAME, open_bus
+from tests.desktops.bus import PORTAL_NAME, open_bus
 from tests.desktops.desktop import Size
 from tests.desktops.fake import CONTROL, notifications
 from tests.desktops.fake.clipboard import Clipboard
@@ -17,11 +17,12 @@ from tests.desktops.fake.input import Input
 from tests.desktops.fake.owner import SCREEN_SAVER, FakeOwner
 from tests.desktops.fake.portal import Portal
 from tests.desktops.fake.shell import Shell
+from tests.desktops.fake.versions import VERSIONS
 from tests.desktops.fake.wayland import serve_wayland
 from tests.desktops.service import FAILED, Call, CallError, Service
 
 
-async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str]) -> None:
+async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str], version: str) -> None:
     address = os.environ["DBUS_SESSION_BUS_ADDRESS"]
     async with (
         open_bus(address) as shell_bus,
@@ -33,7 +34,7 @@ async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str])
         shell_service, portal_service, backend = services
         banners = notifications.Notifications(shell_service, has_actions="actions" not in lacking)
         shell = Shell(Path(folder), monitors, banners)
-        portal = Portal(portal_service, backend, shell, lacking)
+        portal = Portal(portal_service, backend, shell, lacking, VERSIONS[version])
         Clipboard(portal)
         owner = FakeOwner(portal, Input(portal), shell_service)
 
@@ -51,7 +52,7 @@ async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str])
         await nursery.start(serve_wayland, shell)
         nursery.start_soon(shell.run_application)
         for part, service, name in (
-            ("portal", backend, BACKEND_NAME),
+            ("portal", backend, portal.version.bus_name),
             ("portal", portal_service, PORTAL_NAME),
             ("ScreenSaver", shell_service, SCREEN_SAVER),
             ("notifications", shell_service, notifications.NAME),
