@@ -176,8 +176,12 @@ class TorControl:
         await self.command(f"HSFETCH {onion} SERVER={directory}" if directory else f"HSFETCH {onion}")
 
     async def begin_circuit(self, relays: Sequence[str]) -> str:
-        """Start a circuit through the relays with these fingerprints and return its ID. CIRC events report progress."""
-        return (await self.command(f"EXTENDCIRCUIT 0 {','.join(relays)}")).lines[0].removeprefix("EXTENDED ")
+        """Start a circuit through the relays with these fingerprints and return its ID. CIRC events report progress.
+
+        Its purpose keeps tor from attaching streams. On a short circuit, one relay would see both ends of a stream.
+        """
+        reply = await self.command(f"EXTENDCIRCUIT 0 {','.join(relays)} purpose=controller")
+        return reply.lines[0].removeprefix("EXTENDED ")
 
     async def close_circuit(self, circuit: str) -> None:
         """Close the circuit with this ID."""

@@ -61,8 +61,8 @@ class Script:
                 return f"250-network-liveness=up\r\n250-traffic/read={self.read}\r\n250 OK\r\n".encode()
             case ["GETINFO", "orconn-status"]:
                 return b"250+orconn-status=\r\n$A~a CONNECTED\r\n$B~b CONNECTED\r\n$C~c LAUNCHED\r\n.\r\n250 OK\r\n"
-            case ["EXTENDCIRCUIT", "0", relay]:
-                answer = f"650 CIRC {relay[1]} BUILT {relay} PURPOSE=GENERAL\r\n" if relay in self.relays else ""
+            case ["EXTENDCIRCUIT", "0", relay, "purpose=controller"]:
+                answer = f"650 CIRC {relay[1]} BUILT {relay} PURPOSE=CONTROLLER\r\n" if relay in self.relays else ""
                 return f"250 EXTENDED {relay[1]}\r\n{answer}".encode()
             case ["GETINFO", "onions/current"]:
                 return f"250+onions/current=\r\n{chr(10).join(self.held)}\r\n.\r\n250 OK\r\n".encode()
