@@ -58,11 +58,12 @@ class Seed:
 
     def files(self) -> Mapping[str, str]:
         """Return the text of each cloud-init file, by file name."""
-        user = self._user_data()
-        # A different seed gets a different instance ID, so cloud-init also applies it to a machine that has booted
-        # before.
-        about = {"instance-id": f"lucid-{sha256(user.encode()).hexdigest()[:16]}", "local-hostname": self.name}
-        return {"user-data": user, "meta-data": _yaml(about), "network-config": _yaml(self._network_config())}
+        user, network = self._user_data(), _yaml(self._network_config())
+        # cloud-init applies a seed, including its network settings, to a machine that has booted before only if the
+        # instance ID is new.
+        instance = f"lucid-{sha256((user + network).encode()).hexdigest()[:16]}"
+        about = {"instance-id": instance, "local-hostname": self.name}
+        return {"user-data": user, "meta-data": _yaml(about), "network-config": network}
 
     def _user_data(self) -> str:
         files = [
@@ -90,7 +91,9 @@ class Seed:
             "ethernets": {"wired": {"match": {"name": "e*"}, "dhcp4": True, "optional": True}},
         }
         if self.wifi is not None:
-            points = {self.wifi: {"password": self.wifi_key}}
+            # With `password` alone, netplan also enables WPA3, which needs the passphrase and not its hash. A router
+            # that offers both would then be tried with WPA3. Source: netplan, src/networkd.c, append_wpa_auth_conf.
+            points = {self.wifi: {"auth": {"key-management": "psk", "password": self.wifi_key}}}
             air: dict[str, object] = {"dhcp4": True, "optional": True, "access-points": points}
             if self.country:
                 air["regulatory-domain"] = self.country

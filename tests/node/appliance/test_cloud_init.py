@@ -79,7 +79,9 @@ def test_user_input_reaches_the_seed_normalised(required_options: dict[str, str]
     assert read(texts["network-config"])["wifis"]["wlan0"] == {
         "dhcp4": True,
         "optional": True,
-        "access-points": {name: {"password": derive_wifi_key(name, "Mein WLAN geheim")}},
+        "access-points": {
+            name: {"auth": {"key-management": "psk", "password": derive_wifi_key(name, "Mein WLAN geheim")}}
+        },
         "regulatory-domain": "DE",
     }
     user = read(texts["user-data"])
@@ -175,3 +177,10 @@ def test_package_already_in_the_destination_is_not_truncated(
 def test_different_seed_triggers_a_new_first_boot() -> None:
     one, same, other = (Seed("p.deb", network).files()["meta-data"] for network in (b"1", b"1", b"2"))
     assert one == same != other
+
+
+@pytest.mark.parametrize("change", [{"wifi": "other"}, {"wifi_key": "b" * 64}, {"country": "FR"}])
+def test_corrected_wifi_settings_trigger_a_new_first_boot(change):
+    settings = {"wifi": "home", "wifi_key": "a" * 64, "country": "DE"}
+    before, after = (Seed("p.deb", b"1", **each).files()["meta-data"] for each in (settings, settings | change))
+    assert before != after
