@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from node import value_parsers
 from node.exits import UnavailableError, UsageError, explain_os_errors, reason
@@ -38,6 +38,11 @@ class Home:
     """The data directory of one node, which may not exist yet."""
 
     path: Path
+
+    def __post_init__(self) -> None:
+        """Accept the string that a program may pass."""
+        if not isinstance(cast(object, self.path), Path):
+            object.__setattr__(self, "path", Path(self.path))
 
     vault = _HomePath("vault")
     """The encrypted keys (node/wallet/vault)."""

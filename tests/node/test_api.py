@@ -93,3 +93,15 @@ def test_passphrase_is_text_or_bytes_and_long_enough(home):
         api.create_home(home, b"")
     assert not home.path.exists()
     assert api.create_home(home, "gültig genug") == api.unlock_home(home, "gültig genug".encode())
+
+
+def test_data_directory_may_be_named_by_a_string(tmp_path):
+    assert api.Home(str(tmp_path)) == api.Home(tmp_path)
+
+
+def test_asynchronous_on_invitation_is_refused_instead_of_losing_the_link(home):
+    async def on_invitation(_invitation):
+        pass
+
+    with pytest.raises(UsageError, match="ordinary function"):
+        trio.run(lambda: api.share(home, None, api.ShareRequest(fresh=True), on_invitation=on_invitation))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Final
 
@@ -10,6 +11,7 @@ import trio
 from consensus.ids import NodeId
 from node.command_tor import open_command_tor
 from node.control.client import answers
+from node.exits import UsageError
 from node.home.data_directory import Home
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
@@ -44,6 +46,8 @@ async def share(
 
     `on_invitation` receives the first link or invitation, and each that the owner creates later.
     """
+    if iscoroutinefunction(on_invitation):
+        raise UsageError("on_invitation is called without await: pass an ordinary function")
     request = await trio.to_thread.run_sync(request.resolve, home)
     home.check()
     require_own_keys(home, secrets)
