@@ -45,10 +45,10 @@ async def check_typing(desktop: Desktop, devices: Devices, text: str, expected: 
     assert desktop.typed().lstrip(".") == expected + "\t"
 
 
-async def check_click_and_wheel(desktop: Desktop, devices: Devices, x: int, y: int) -> None:
+async def check_click_and_wheel(desktop: Desktop, devices: Devices, x: int, y: int, step: int = 1) -> None:
     await send(devices, *CLICK, ["b", 5, True, ""], ["b", 5, False, ""])
     await awaited("wheel", lambda: desktop.scrolled() != (0, 0))
-    assert (desktop.clicks(), desktop.scrolled()) == ([Click(1, True, x, y, 0), Click(1, False, x, y, 0)], (0, 1))
+    assert (desktop.clicks(), desktop.scrolled()) == ([Click(1, True, x, y, 0), Click(1, False, x, y, 0)], (0, step))
 
 
 async def check_clipboard(desktop: Desktop, devices: Devices) -> None:
@@ -120,5 +120,5 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
             await check_typing(desktop, devices, ASCII + "ä", ASCII)
             for step in ((-9999.0, -9999.0), (200.0, 300.0)):
                 await portal.call("RemoteDesktop", "NotifyPointerMotion", "a{sv}dd", {}, *step)
-            await check_click_and_wheel(desktop, devices, 200, 300)
+            await check_click_and_wheel(desktop, devices, 200, 300, step=10)  # GTK reports a distance here
             await check_clipboard(desktop, devices)

@@ -14,7 +14,7 @@ from node.sharing.clipboards.wayland_clipboard import WaylandClipboard
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.host.request import WINDOW_ONLY
 from node.sharing.input.input_queue import InputCounter, InputInjector, ignore_input
-from node.sharing.input.portal_input import PortalInputInjector
+from node.sharing.input.portal_input import PortalInputInjector, find_back_end
 from node.sharing.input.wayland_input import WaylandInputInjector
 from node.sharing.input.wayland_keymap import KeymapWatcher
 from node.sharing.input.x11_input import X11InputInjector
@@ -26,7 +26,6 @@ from pipeline.sources.x11.monitors import Monitor, is_xwayland
 
 NO_REMOTE_CONTROL: Final = "this desktop's portal offers no remote control: share a separate desktop with --fresh"
 NO_CLIPBOARD: Final = "this desktop's portal gives no access to the clipboard here: use the chat, or transfer a file"
-GNOME: Final = "org.freedesktop.impl.portal.desktop.gnome"
 
 
 class NoInputInjector(InputInjector):
@@ -123,7 +122,7 @@ async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSessio
         refusals = {}
     stack.callback(clipboard.close)
     keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
-    injector = PortalInputInjector(portal, keymap, is_gnome=await portal.bus.is_running(GNOME), count=count)
+    injector = PortalInputInjector(portal, keymap, await find_back_end(portal.bus), count)
     return Devices(injector, clipboard, refusals)
 
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 import trio
 
@@ -20,7 +20,7 @@ from node.sharing.input.layouts import MODIFIERS, Layouts, Stroke
 from node.sharing.input.wayland_input import BUTTONS, WHEEL
 from node.sharing.input.wayland_keymap import KeymapWatcher
 from pipeline.sources.portal.bus import Bus, PortalError
-from pipeline.sources.portal.dialog import PATH, PREFIX, SERVICE
+from pipeline.sources.portal.dialog import BACK_END, PATH, PREFIX, SERVICE
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.rectangles import Rect
@@ -28,6 +28,7 @@ from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.x11.monitors import Monitor
 
 T = TypeVar("T")
+BackEnd = Literal["gnome", "kde", "other"]
 
 REST_S: Final = 0.5
 """After this long without a guest's movement, the owner may have moved the pointer."""
@@ -40,6 +41,18 @@ SETTINGS: Final = "org.gnome.desktop.input-sources"
 IBUS: Final = "org.freedesktop.IBus"
 LAYOUTS_PER_KEYMAP: Final = 3
 """GNOME loads this many of the owner's layouts at a time, followed by that of the locale."""
+PLASMA_STEP: Final = 10
+"""Plasma passes steps of the wheel on as a distance, of which programs take this much for one step.
+
+Source: xdg-desktop-portal-kde's requestPointerAxisDiscrete; Qt's qwaylandinputdevice.cpp.
+"""
+
+
+async def find_back_end(bus: Bus) -> BackEnd:
+    """Return the desktop whose portal back end is running."""
+    if await bus.is_running(f"{BACK_END}.gnome"):
+        return "gnome"
+    return "kde" if await bus.is_running(f"{BACK_END}.kde") else "other"
 
 
 async def active_layout(bus: Bus, *, is_gnome: bool) -> int | None:
@@ -84,12 +97,12 @@ class PortalInputInjector(InputInjector):
     needs_video = True
 
     def __init__(
-        self, portal: PortalSession, keymap: KeymapWatcher, *, is_gnome: bool, count: InputCounter = ignore_input
+        self, portal: PortalSession, keymap: KeymapWatcher, back_end: BackEnd, count: InputCounter = ignore_input
     ) -> None:
         super().__init__(count)
         self._portal = portal
         self._keymap = keymap
-        self._is_gnome = is_gnome
+        self._is_gnome, self._is_plasma = back_end == "gnome", back_end == "kde"
         self._trio = trio.lowlevel.current_trio_token()
         self._layouts: Layouts | None = None
         self._active: int | None = None
@@ -219,7 +232,7 @@ class PortalInputInjector(InputInjector):
     def _roll(self, down: int, right: int) -> None:
         for axis, steps in enumerate((down, right)):
             if steps:
-                self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps)
+                self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps * (PLASMA_STEP if self._is_plasma else 1))
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
         if not down:
