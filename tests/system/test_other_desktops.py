@@ -118,6 +118,9 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
         async with session.open_portal(options) as portal, open_devices("wayland-0", portal=portal) as devices:
             portal.note_pictures([Rect(0, 0, *MONITORS[0])])
             await check_typing(desktop, devices, ASCII + "ä", ASCII)
+            await portal.bus.call("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.setLayout", "u", 1)
+            desktop.forget_input()
+            await check_typing(desktop, devices, german := "yz @{ Grüße, 5 €", german)
             for step in ((-9999.0, -9999.0), (200.0, 300.0)):
                 await portal.call("RemoteDesktop", "NotifyPointerMotion", "a{sv}dd", {}, *step)
             await check_click_and_wheel(desktop, devices, 200, 300, step=10)  # GTK reports a distance here

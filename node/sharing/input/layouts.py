@@ -1,14 +1,17 @@
 """Finds the keystrokes that produce a keysym in a keymap that cannot be changed, as on GNOME and KDE Plasma.
 
-These compositors accept keysyms, but silently drop those that are not in the active layout. They take the first key
-that has the keysym, and press Shift for its second level and AltGr for its third. Source: libxkbcommon's documentation;
+Mutter accepts keysyms, but silently drops those that are not in the active layout. It takes the first key that has
+the keysym, and presses Shift for its second level and AltGr for its third. Source: libxkbcommon's documentation;
 Mutter's meta-virtual-input-device-native.c.
+
+Plasma needs key codes. Up to 6.4 it looks for a keysym in the first layout, whichever is active, and 6.5 ignores the
+modifiers that are down. Source: xdg-desktop-portal-kde's keycodeFromKeysym; KWin's fakeinputbackend.cpp.
 """
 
 import ctypes
 import unicodedata
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, partial
 from itertools import product
 from typing import Any, Final, NamedTuple
 
@@ -71,25 +74,28 @@ class Layouts:
         self._layouts = [_keys(compiled, layout) for layout in range(xkb.xkb_keymap_num_layouts(compiled))]
         xkb.xkb_keymap_unref(compiled)
 
-    def strokes(self, keysym: int, modifiers: str) -> list[tuple[Stroke, ...]]:
+    def strokes(self, keysym: int, modifiers: str, *, by_code: bool) -> list[tuple[Stroke, ...]]:
         """Return the strokes that produce a keysym in each layout. They are empty for a layout that cannot."""
         if keysym not in FUNCTION_KEYS and keysym != XK.XK_space:  # the character decides whether Shift is needed
             modifiers = modifiers.replace("s", "")
         held = tuple(MODIFIERS[letter] for letter in modifiers)
-        return [self._strokes(keys, keysym, held) for keys in self._layouts]
+        return [self._strokes(keys, keysym, held, by_code=by_code) for keys in self._layouts]
 
-    def _strokes(self, keys: dict[int, _LayoutKey], keysym: int, held: tuple[int, ...]) -> tuple[Stroke, ...]:
+    def _strokes(
+        self, keys: dict[int, _LayoutKey], keysym: int, held: tuple[int, ...], *, by_code: bool
+    ) -> tuple[Stroke, ...]:
+        stroke = partial(_stroke, held=held, by_code=by_code)
         if keysym in keys:
-            return (_stroke(keys[keysym], held),)
+            return (stroke(keys[keysym]),)
         if held:  # programs take Ctrl+С in a Cyrillic layout for Ctrl+C, if another layout has C on that key
             key = next((other[keysym] for other in self._layouts if keysym in other), None)
-            return () if key is None else (_stroke(key._replace(is_automatic=False), held),)
+            return () if key is None else (stroke(key, by_code=True),)
         parts = _composition(keysym)
-        return tuple(_stroke(keys[part], ()) for part in parts) if all(part in keys for part in parts) else ()
+        return tuple(stroke(keys[part]) for part in parts) if all(part in keys for part in parts) else ()
 
 
-def _stroke(key: _LayoutKey, held: tuple[int, ...]) -> Stroke:
-    if key.is_automatic:
+def _stroke(key: _LayoutKey, held: tuple[int, ...], *, by_code: bool) -> Stroke:
+    if key.is_automatic and not by_code:
         return Stroke(key.keysym, False, held)
     return Stroke(key.code - _EVDEV_OFFSET, True, tuple(dict.fromkeys(held + _LEVELS[key.mask])))
 

@@ -155,7 +155,7 @@ class PortalInputInjector(InputInjector):
         """Return the strokes for a keysym, and the reason to report if there are none."""
         if (layouts := self._layouts or self._read_layouts()) is None:
             return (), NO_LAYOUT
-        choices = layouts.strokes(keysym, modifiers)
+        choices = layouts.strokes(keysym, modifiers, by_code=self._is_plasma)
         if len(set(choices)) == 1:
             return choices[0], NOT_IN_LAYOUT
         if self._active is None:
@@ -173,21 +173,28 @@ class PortalInputInjector(InputInjector):
         return self._layouts
 
     def _press(self, stroke: Stroke) -> bool:
-        method = "NotifyKeyboardKeycode" if stroke.is_code else "NotifyKeyboardKeysym"
         with self._holding(stroke.held) as is_held:
-            if not (is_held and self._notify(method, "iu", stroke.key, 1)):
+            if not (is_held and self._send_key(stroke, is_down=True)):
                 return False
-            self._notify(method, "iu", stroke.key, 0, is_release=True)
+            self._send_key(stroke, is_down=False)
         return True
 
     @contextmanager
     def _holding(self, keysyms: Iterable[int]) -> Iterator[bool]:
         """Hold modifier keys during the block, and yield whether all of them are down."""
-        wanted = list(keysyms)
-        down = [keysym for keysym in wanted if self._notify("NotifyKeyboardKeysym", "iu", keysym, 1)]
+        wanted = list(map(self._modifier_key, keysyms))
+        down = [key for key in wanted if self._send_key(key, is_down=True)]
         yield down == wanted
-        for keysym in reversed(down):
-            self._notify("NotifyKeyboardKeysym", "iu", keysym, 0, is_release=True)
+        for key in reversed(down):
+            self._send_key(key, is_down=False)
+
+    def _modifier_key(self, keysym: int) -> Stroke:
+        strokes = self._find(keysym, "")[0] if self._is_plasma else ()
+        return strokes[0] if strokes and not strokes[0].held else Stroke(keysym, False, ())
+
+    def _send_key(self, stroke: Stroke, *, is_down: bool) -> bool:
+        method = "NotifyKeyboardKeycode" if stroke.is_code else "NotifyKeyboardKeysym"
+        return self._notify(method, "iu", stroke.key, int(is_down), is_release=not is_down)
 
     # ------------------------------------------------------------------ pointer
 

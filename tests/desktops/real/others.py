@@ -51,10 +51,13 @@ async def real_labwc(*, xwayland: bool) -> AsyncIterator[Desktop]:
 async def real_kwin(app_id: str) -> AsyncIterator[Desktop]:
     """Start KWin with KDE's portal, which lets this application control the desktop without a dialog.
 
+    The keyboard has a US layout, which is active, and a German one.
     Without a GPU, KWin draws with QPainter and cannot send pictures.
     """
     async with root_session("KDE") as session:
         await session.start_pipewire()
+        (settings := session.folder / "home/.config").mkdir(exist_ok=True)
+        (settings / "kxkbrc").write_text("[Layout]\nUse=true\nLayoutList=us,de\n")
         (width, height), unchecked = MONITORS[0], {"KWIN_WAYLAND_NO_PERMISSION_CHECKS": "1"}
         options = "--virtual", "--no-lockscreen", "--socket=wayland-0", f"--width={width}", f"--height={height}"
         await session.start("kwin", "kwin_wayland", *options, **unchecked)
