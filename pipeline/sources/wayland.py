@@ -221,21 +221,28 @@ class WaylandSession:
 class _MonitorList(WaylandSession):
     """A connection that only learns the names and positions of all monitors."""
 
-    wanted: Mapping[str, int] = {OUTPUT: 4, XDG_OUTPUTS: 1}
+    wanted: Mapping[str, int] = {OUTPUT: 2, XDG_OUTPUTS: 2}
+    """GNOME 43 lacks the version of wl_output that has names, so they come from xdg_output."""
 
-    def names(self) -> dict[tuple[int, int], str]:
-        """Return the monitors' names by their logical positions."""
-        return {rect[:2]: name for output, rect in self._logical.items() if (name := self._outputs[output][0])}
+    def places(self) -> dict[str, Rect]:
+        """Return the monitors' logical rectangles by their names."""
+        return {name: rect for output, rect in self._logical.items() if (name := self._outputs[output][0])}
 
     def _select_output(self, portion: CaptureTarget) -> int:  # noqa: ARG002 - no monitor is selected
         return 0
 
+    def _event(self, thing: int, opcode: int, body: bytes) -> None:
+        if thing in self._described and opcode == 3:
+            self._outputs[self._described[thing]] = unpack_string(body), 0
+        elif thing not in self._outputs:  # a transform that cannot be captured does not matter here
+            super()._event(thing, opcode, body)
 
-def list_connectors(display: str) -> dict[tuple[int, int], str]:
-    """Return the names of a Wayland session's monitors by their logical positions, as far as it reveals them."""
+
+def list_connectors(display: str) -> dict[str, Rect]:
+    """Return the logical rectangles of a Wayland session's monitors by their names, as far as it reveals them."""
     if (path := find_socket(display)) is not None:
         with suppress(NoDisplayError), closing(_MonitorList(path, CaptureTarget())) as monitors:
-            return monitors.names()
+            return monitors.places()
     return {}
 
 

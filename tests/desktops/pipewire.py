@@ -166,7 +166,7 @@ def library() -> ctypes.CDLL:
 class Stream:
     """A video stream with a connection of its own, which takes over the descriptor. Subclasses fill in the hooks."""
 
-    def __init__(self, fd: int, properties: str) -> None:
+    def __init__(self, fd: int, properties: str, name: str = "test") -> None:
         self.state, self.size, self.max_rate = "unconnected", (0, 0), (0, 0)
         self.pw = library()
         self._loop = self.pw.pw_loop_new(None)
@@ -176,7 +176,7 @@ class Stream:
         self._context = self.pw.pw_context_new(self._loop, None, 0)
         core = self.pw.pw_context_connect_fd(self._context, fd, None, 0)
         assert core, "PipeWire does not answer"
-        self.stream = self.pw.pw_stream_new(core, b"test", self.pw.pw_properties_new_string(properties.encode()))
+        self.stream = self.pw.pw_stream_new(core, name.encode(), self.pw.pw_properties_new_string(properties.encode()))
         self._hook = ctypes.create_string_buffer(128)
         self._events = _Events(
             state_changed=_OnState(lambda _, _old, new, _error: self.on_state(STATES[new])),

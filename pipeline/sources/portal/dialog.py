@@ -62,6 +62,7 @@ class Abilities:
     """How to ask for the pointer, or 0 if it is not offered."""
     remote_desktop: int
     clipboard: int
+    is_plasma: bool = False
 
     @property
     def has_windows(self) -> bool:
@@ -110,11 +111,13 @@ async def find_abilities(bus: Bus) -> Abilities:
     preferred = (_POINTER_METADATA, _POINTER_EMBEDDED) if is_plasma else (_POINTER_EMBEDDED, _POINTER_METADATA)
     offered = await number("ScreenCast", "AvailableCursorModes")
     pointer_mode = next((mode for mode in preferred if mode & offered), 0)
-    return Abilities(version, sources, pointer_mode, await number("RemoteDesktop"), await number("Clipboard"))
+    return Abilities(
+        version, sources, pointer_mode, await number("RemoteDesktop"), await number("Clipboard"), is_plasma
+    )
 
 
 async def start_session(
-    bus: Bus, abilities: Abilities, token: str, *, with_input: bool, window: bool
+    bus: Bus, abilities: Abilities, token: str, *, with_input: bool, window: bool, remember: bool = True
 ) -> DesktopSession:
     """Start a session. This waits for the owner unless `token` restores an earlier consent. Raises PortalError."""
     kind = "RemoteDesktop" if with_input else "ScreenCast"
@@ -122,7 +125,7 @@ async def start_session(
     handle = created["session_handle"]
     persistence: dict[str, Any] = {}
     # A restored window is only the best match by title, and might be one that the owner never chose.
-    if abilities.can_remember(with_input=with_input) and not window:
+    if remember and abilities.can_remember(with_input=with_input) and not window:
         persistence = {"persist_mode": ("u", _PERSISTENT)} | ({"restore_token": ("s", token)} if token else {})
     sources: dict[str, Any] = {"types": ("u", _WINDOW if window else _MONITOR), "multiple": ("b", not window)}
     if abilities.pointer_mode:
@@ -142,10 +145,9 @@ async def start_session(
         if token and isinstance(problem, PortalError) and problem.name == _INVALID_ARGUMENT:
             return await start_session(bus, abilities, "", with_input=with_input, window=window)
         raise
-    streams = [_stream(node, _plain(properties)) for node, properties in answer.get("streams", ())]
     return DesktopSession(
         handle,
-        tuple(sorted(streams, key=lambda stream: stream.position or (0, 0))),
+        tuple(_stream(node, _plain(properties)) for node, properties in answer.get("streams", ())),
         InputDevices(answer.get("devices", 0) & (InputDevices.KEYBOARD | InputDevices.POINTER)),
         bool(answer.get("clipboard_enabled")),
         answer.get("restore_token", ""),
@@ -207,7 +209,7 @@ async def _close(bus: Bus, path: str, interface: str) -> bool:
 
 
 def _stream(node: int, properties: dict[str, Any]) -> PortalStream:
-    return PortalStream(node, properties.get("position"), properties.get("size"), properties.get("id", ""))
+    return PortalStream(node, properties.get("position"), properties.get("size"), id=properties.get("id", ""))
 
 
 def _plain(variants: dict[str, tuple[str, Any]]) -> dict[str, Any]:

@@ -17,9 +17,11 @@ class PortalStream:
     size: tuple[int, int] | None
     """The position and size in the desktop's logical coordinates, if the portal reports them."""
     name: str = ""
-    """A name that is the same after a restart of the session: the connector's, if it is known."""
+    """The name of the monitor's connector, if it is known."""
     rect: Rect | None = None
     """The stream's pixels in the recorded picture, which are never scaled. None until a picture has arrived."""
+    id: str = ""
+    """The portal's opaque identifier, if it sends one. It stays the same only in a restored session."""
 
     @property
     def logical(self) -> Rect | None:

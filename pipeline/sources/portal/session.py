@@ -5,12 +5,13 @@
 | the screen is locked | GNOME closes its session, Plasma does not | a gap until it is unlocked |
 | the owner presses the stop button | closes its session; the token still works | ends for good |
 | a monitor is rotated or resized | stops the stream, but still accepts input | a gap and a new session |
+| the same without input, or on GNOME 43 | closes its session | a gap and a new session |
 | the portal or its back end crashes | nothing | a gap and a new session |
 
 A desktop's session ends with its D-Bus connection, so the recorder holds it, and not the screen process.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -22,6 +23,7 @@ from pipeline.session import cause
 from pipeline.sources.portal import consent, dialog
 from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
 from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.portal.monitors import Connectors, MonitorChoice, identify
 from pipeline.sources.rectangles import Rect
 
 DIALOG_S: Final = 300.0
@@ -38,12 +40,10 @@ STOPPED: Final = "screen sharing was stopped on the desktop"
 ASKING: Final = "the owner is being asked to allow screen sharing again"
 EXTENDING: Final = "screen sharing was interrupted to add keyboard, mouse or clipboard access"
 RELEASED: Final = "screen sharing was suspended for a pause"
+MOVED: Final = "a monitor has changed"
 CRASHED: Final = "the desktop portal exited unexpectedly"
 
 _SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
-
-Connectors = Mapping[tuple[int, int], str]
-"""The names of the monitors, such as HDMI-1, by their logical positions."""
 
 
 async def _no_connectors() -> Connectors:
@@ -92,7 +92,7 @@ class PortalSession:
         self._options = options
         self._with_input = options.is_shared and not options.window and bool(abilities.remote_desktop)
         self._token = consent.load_token(options.token_file) if options.token_file and not options.choose_again else ""
-        self._monitor = ""
+        self._choice = MonitorChoice(options, is_plasma=abilities.is_plasma, with_input=self._with_input)
         self._handle = self._closed_handle = ""
         self._trouble = ""
         self._has_crashed = self._is_locked = self._has_pictures = self._is_asking = False
@@ -211,15 +211,16 @@ class PortalSession:
 
     async def _start(self) -> None:
         was_remembered = bool(self._token)
+        await self._choice.offer(self._pick_monitors)
         grant = await self._ask()
-        streams = await self._select(grant)
+        streams = await self._select(grant, is_restored=was_remembered)
         # With one of its monitors switched off, a token gives a session that has input devices but no streams.
         if not streams and was_remembered:
             await dialog.close_session(self.bus, grant.handle)
             self._options.notify("a monitor that you shared before is no longer available: choose again")
             self._keep_token("")
             grant = await self._ask()
-            streams = await self._select(grant)
+            streams = await self._select(grant, is_restored=False)
         if not streams:
             await dialog.close_session(self.bus, grant.handle)
             self._keep_token("")
@@ -260,6 +261,8 @@ class PortalSession:
         self._announce()
         steps = "pick the window" if self.is_window else "select the monitors"
         steps += ", switch on “Allow Remote Interaction” if guests may type and click" if self._with_input else ""
+        if self._with_input and self.abilities.is_plasma:
+            steps = "check that Lucid asks for remote control"
         self._options.notify(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
 
     def _keep_token(self, token: str, *, is_stored: bool = True) -> None:
@@ -270,42 +273,46 @@ class PortalSession:
             except OSError as problem:
                 self._options.notify(f"your consent cannot be remembered ({problem}): the desktop will ask again")
 
-    async def _select(self, grant: dialog.DesktopSession) -> tuple[PortalStream, ...]:
-        """Name the streams, and return those to record. The chosen monitor is never replaced by another."""
-        names = {} if self.is_window else await self._options.connectors()
-        streams = tuple(
-            replace(stream, name=(stream.position and names.get(stream.position)) or stream.name)
-            for stream in grant.streams
-        )
-        wanted = self._options.monitor
-        if not wanted or not streams:
-            return streams
-        if self.generation:
-            return tuple(stream for stream in streams if stream.name == self._monitor)[:1]
-        for number, stream in enumerate(streams, 1):
-            is_named = stream.position in names and wanted.lower() == stream.name.lower()
-            if is_named or wanted == str(number) or (wanted == "primary" and len(streams) == 1):
-                self._monitor = stream.name
-                return (stream,)
-        await dialog.close_session(self.bus, grant.handle)
-        shared = ", ".join(
-            f"{number} {stream.name}" if stream.position in names else str(number)
-            for number, stream in enumerate(streams, 1)
-        )
-        raise PortalError(
-            f"“{wanted}” is not one of the shared monitors ({shared}): name one of them, or share another with "
-            "--choose-again"
-        )
+    async def _select(self, grant: dialog.DesktopSession, *, is_restored: bool) -> tuple[PortalStream, ...]:
+        """Return the streams to record, or none if the owner has to choose again."""
+        if self.is_window or not grant.streams:
+            return grant.streams
+        try:
+            return await self._choice.select(grant.streams, is_restored=is_restored)
+        except PortalError:
+            await dialog.close_session(self.bus, grant.handle)
+            raise
+
+    async def _pick_monitors(self) -> tuple[PortalStream, ...]:
+        """Let the owner pick monitors in the dialog of a session that is never read."""
+        self._is_asking = True
+        self._announce()
+        self._options.notify("waiting for the desktop's dialog: select the monitors that guests may see")
+        try:
+            grant = await dialog.start_session(
+                self.bus, self.abilities, "", with_input=False, window=False, remember=False
+            )
+        finally:
+            self._is_asking = False
+        try:
+            return await identify(grant.streams, await self._options.connectors())
+        finally:
+            await dialog.close_session(self.bus, grant.handle)
 
     async def _recover(self) -> None:
         """Find out why the desktop's session was interrupted, and start a new one unless the owner ended it."""
+        # Look at once, so that a change after the stop button is not taken for the cause.
+        may_close = not self.abilities.is_plasma and not (self._with_input and self._token)
+        has_moved = may_close and await self._choice.has_moved()
         # The stop button also stops the stream, and that can be noticed before the session is reported closed.
         with trio.move_on_after(SETTLE_S):
             await self._wait_until(lambda: self._is_locked or self._trouble == RELEASED)
         is_closed = self._closed_handle == self._handle or not await dialog.close_session(self.bus, self._handle)
         if is_closed and not self._has_crashed and self._trouble != LOCKED and not await self._ask_locked():
-            self._end(STOPPED, has_failed=False)
-            return
+            if not has_moved:
+                self._end(STOPPED, has_failed=False)
+                return
+            self._trouble = MOVED
         self._is_released = True
         self._announce()
         failures = 0

@@ -29,6 +29,7 @@ async def _until(holds: Callable[[], Any]) -> Any:
 class FakeOwner:
     def __init__(self, portal: Portal, portal_input: Input, shell_service: Service) -> None:
         self._portal, self._input, self._service, self._shell = portal, portal_input, shell_service, portal.shell
+        self._private: tuple[int, ...] = ()
         self._sources = {"sources": ("a(ss)", [("xkb", "us")]), "mru-sources": ("a(ss)", [])}
         shell_service.offer(f"{SCREEN_SAVER}.GetActive", "", "b", lambda _: self._shell.is_locked)
         portal.describe("Settings", version=2)
@@ -41,9 +42,11 @@ class FakeOwner:
         dialog = await self._visible_dialog()
         session, sources = dialog.session, dialog.session.sources or {}
         assert sources.get("types", MONITOR) & (WINDOW if window else MONITOR), "the dialog does not offer this choice"
-        monitors = tuple(monitor.number for monitor in self._shell.lit)[: None if sources.get("multiple") else 1]
+        liked = [monitor for monitor in self._shell.lit if monitor.number not in self._private]
+        chosen = [] if window else liked[: None if sources.get("multiple") else 1]
+        monitors, positions = tuple(one.number for one in chosen), tuple(one.x for one in chosen)
         devices = (session.wanted_devices or 0) if interaction else 0
-        dialog.consent = Consent(devices, session.wants_clipboard, () if window else monitors, window)
+        dialog.consent = Consent(devices, session.wants_clipboard, monitors, window, positions)
         dialog.remember = remember
         dialog.answered.set()
 
@@ -146,6 +149,10 @@ class FakeOwner:
     async def refuse_events(self, count: int = 1) -> None:
         """Make the next Notify calls fail with "Invalid position", as GNOME does on rare occasions."""
         self._input.refusals = count
+
+    async def keep_private(self, *monitors: int) -> None:
+        """Leave these monitors out in every dialog that offers a choice."""
+        self._private = monitors
 
     async def crash_backend(self) -> None:
         await self._portal.crash_backend()

@@ -9,7 +9,7 @@ import re
 import socket
 import uuid
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -276,11 +276,11 @@ class Portal:
     async def _negotiate(self, session: Session) -> Response:
         if session.is_orphan or (self.shell.is_locked and session.is_remote_desktop):
             return OTHER, {}
-        consent, remember = session.restored, True
+        consent, remember = self._interpret(session, session.restored), True
         is_whole = consent is not None and all(self.shell.monitors[number].is_on for number in consent.monitors)
         if consent is None or self.shell.is_locked or not (is_whole or session.is_remote_desktop):
             dialog = await self._ask(session)
-            consent, remember, is_whole = dialog.consent, dialog.remember, True
+            consent, remember, is_whole = self._interpret(session, dialog.consent), dialog.remember, True
         if consent is None:
             return CANCELLED, {}
         if "pipewire" in self._lacking:
@@ -306,6 +306,17 @@ class Portal:
             self._end(session)
             return OTHER, {}
         return SUCCESS, results
+
+    def _interpret(self, session: Session, consent: Consent | None) -> Consent | None:
+        """Return a consent with the monitors that the back end streams for it now, or None if it has to ask."""
+        if consent is None or consent.is_window or not self.version.is_plasma:
+            return consent
+        lit = [one.number for one in self.shell.lit if session.is_remote_desktop or one.x in consent.positions]
+        return (
+            replace(consent, monitors=tuple(lit))
+            if session.is_remote_desktop or len(lit) == len(consent.positions)
+            else None
+        )
 
     def _new_token(self) -> str:
         if self.version.has_uuid_tokens:
@@ -334,8 +345,10 @@ class Portal:
             return round((x - monitor.x) * monitor.scale), round(y * monitor.scale)
 
         size = (monitor or self.shell.lit[0]).pixels  # a window's buffer has the size of its monitor
-        producer = Producer(self._connect_pipewire().detach(), size, session.cursor_mode, picture, pointer)
-        producer.is_starved = lambda: monitor is self.shell.lit[0] and len(self.shell.lit) > 1
+        is_plasma = self.version.is_plasma
+        name = f"kwin-screencast-Meta-{monitor.number}" if is_plasma and monitor else "meta-screen-cast-src"
+        producer = Producer(self._connect_pipewire().detach(), size, session.cursor_mode, picture, pointer, name)
+        producer.is_starved = lambda: not is_plasma and monitor is self.shell.lit[0] and len(self.shell.lit) > 1
         node = await self.service.nursery.start(producer.run)
         about: Variants = {"id": ("s", str(len(session.casts))), "source_type": ("u", MONITOR if monitor else WINDOW)}
         about |= {"position": ("(ii)", (monitor.x, 0))} if monitor else {}
@@ -364,8 +377,12 @@ class Portal:
             tell(cast.producer)
 
     def _freeze_moved_streams(self) -> None:
-        for cast in self._casts():
-            if cast.monitor and cast.monitor.geometry != cast.geometry:
-                cast.producer.freeze()
-            else:
-                cast.producer.repaint()
+        for session in tuple(self.sessions.values()):
+            for cast in session.casts:
+                if not cast.monitor or cast.monitor.geometry == cast.geometry:
+                    cast.producer.repaint()
+                elif self.version.closes_on_monitor_change or not (session.is_remote_desktop or self.version.is_plasma):
+                    self.close(session, announce=True)
+                    break
+                else:
+                    cast.producer.freeze()

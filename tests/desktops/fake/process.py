@@ -49,7 +49,7 @@ async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str],
         for service in services:
             await nursery.start(service.serve)
         await nursery.start(portal.watch_callers)
-        await nursery.start(serve_wayland, shell)
+        await nursery.start(serve_wayland, shell, portal.version.wl_output)
         nursery.start_soon(shell.run_application)
         for part, service, name in (
             ("portal", backend, portal.version.bus_name),

@@ -30,8 +30,9 @@ class Producer(pw.Stream):
         cursor_mode: int,
         picture: Callable[[], Image.Image | None],
         pointer: Callable[[], tuple[int, int] | None],
+        name: str,
     ) -> None:
-        super().__init__(fd, "media.class=Stream/Output/Video")
+        super().__init__(fd, "media.class=Stream/Output/Video", name)
         self._cursor_mode, self._picture, self._pointer = cursor_mode, picture, pointer
         self._memory = dict[int, mmap.mmap]()
         self._wake, self._is_stale, self._has_sent_shape, self._sequence = trio.Event(), True, False, 0

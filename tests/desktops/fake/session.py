@@ -19,6 +19,8 @@ class Consent:
     has_clipboard: bool
     monitors: tuple[int, ...]
     is_window: bool = False
+    positions: tuple[int, ...] = ()
+    """Where the monitors were, which is all that Plasma remembers."""
 
 
 @dataclass

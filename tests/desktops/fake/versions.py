@@ -2,9 +2,13 @@
 
 - xdg-desktop-portal, `src/`: screen-cast.c and xdp-session-persistence.c for tokens, registry.c (since 1.20).
 - xdg-desktop-portal-gnome, `src/`: screencast.c and remotedesktop.c for versions, gnomescreencast.c for streams,
-  clipboard.c. That GNOME 43 closes a session when a monitor changes was observed, and is assumed for 42.
+  clipboard.c.
+- Mutter 42.9, 43.8 and 46.2, `src/`: wayland/meta-wayland-versions.h and backends/meta-screen-cast-session.c.
 - xdg-desktop-portal-kde, `src/`: screencast.h and remotedesktop.h for versions, waylandintegration.cpp (6.7:
   screencasting.cpp) for streams, clipboard.cpp, remotedesktop.cpp, and outputsmodel.cpp for what a token stands for.
+- KWin, `src/plugins/screencast/`: screencaststream.cpp and screencastmanager.cpp for the names of PipeWire streams.
+
+What a row does not name, such as the effect of a lock, is as on GNOME 48.
 """
 
 from dataclasses import dataclass
@@ -21,6 +25,8 @@ class Version:
     """Those besides `size` and `source_type`."""
     lacking: tuple[str, ...] = ()
     closes_on_monitor_change: bool = False
+    """Whether a RemoteDesktop session does. Every GNOME closes a ScreenCast session."""
+    wl_output: int = 4
 
     @property
     def is_plasma(self) -> bool:
@@ -40,8 +46,12 @@ _OLD = ("tokens", "Clipboard", "Registry")
 _GNOME = ("id", "position", "mapping_id")
 DEFAULT = "GNOME 48"
 VERSIONS = {
-    "GNOME 42": Version((1, 14, 4), "gnome 42.1", 4, ("id", "position"), _OLD, closes_on_monitor_change=True),
-    "GNOME 43": Version((1, 16, 0), "gnome 43.1", 4, ("id", "position"), _OLD, closes_on_monitor_change=True),
+    "GNOME 42": Version(
+        (1, 14, 4), "gnome 42.1", 4, ("id", "position"), _OLD, closes_on_monitor_change=True, wl_output=3
+    ),
+    "GNOME 43": Version(
+        (1, 16, 0), "gnome 43.1", 4, ("id", "position"), _OLD, closes_on_monitor_change=True, wl_output=3
+    ),
     "GNOME 46": Version((1, 18, 4), "gnome 46.2", 5, _GNOME, ("Registry",)),
     "GNOME 48": Version((1, 20, 3), "gnome 48.0", 5, _GNOME),
     "GNOME 50": Version((1, 22, 1), "gnome 50.0", 5, _GNOME),

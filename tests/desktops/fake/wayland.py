@@ -24,8 +24,8 @@ def _encode(value: int | str) -> bytes:
 
 
 class _Client:
-    def __init__(self, connection: socket.socket, shell: Shell) -> None:
-        self._connection, self._shell = connection, shell
+    def __init__(self, connection: socket.socket, shell: Shell, output_version: int) -> None:
+        self._connection, self._shell, self._output_version = connection, shell, output_version
         self._objects: dict[int, str] = {1: "wl_display"}
         self._outputs = dict[int, Monitor]()
 
@@ -70,7 +70,9 @@ class _Client:
                 self._send(1, 0, 1, 0, f"invalid object {target}")
 
     def _globals(self) -> dict[int, tuple[str, int]]:
-        return _GLOBALS | {_FIRST_OUTPUT + monitor.number: ("wl_output", 4) for monitor in self._shell.lit}
+        return _GLOBALS | {
+            _FIRST_OUTPUT + monitor.number: ("wl_output", self._output_version) for monitor in self._shell.lit
+        }
 
     def _bind(self, name: int, version: int, new: int) -> None:
         interface, highest = self._globals().get(name, ("", 0))
@@ -103,7 +105,7 @@ class _Client:
             socket.send_fds(self._connection, [struct.pack("=IHH", source, opcode, 8 + len(body)) + body], fds)
 
 
-async def serve_wayland(shell: Shell, task_status: trio.TaskStatus[None]) -> None:
+async def serve_wayland(shell: Shell, output_version: int, task_status: trio.TaskStatus[None]) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(shell.folder / "runtime/wayland-0"))
         listener.listen()
@@ -111,4 +113,4 @@ async def serve_wayland(shell: Shell, task_status: trio.TaskStatus[None]) -> Non
         async with trio.open_nursery() as nursery:
             while True:
                 await trio.lowlevel.wait_readable(listener)
-                nursery.start_soon(_Client(listener.accept()[0], shell).serve)
+                nursery.start_soon(_Client(listener.accept()[0], shell, output_version).serve)
