@@ -1,6 +1,6 @@
 """The clipboard of a Wayland session, for compositors that give windowless programs access to it, as wlroots does.
 
-Source: wlr-data-control-unstable-v1.xml.
+Source: wlr-data-control-unstable-v1.xml and ext-data-control-v1.xml.
 """
 
 import os
@@ -24,7 +24,8 @@ from pipeline.sources.wayland import WaylandSession, pack_string, unpack_string
 from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.x11.viewport import X_SESSION, CaptureTarget
 
-CONTROL: Final = "zwlr_data_control_manager_v1"
+CONTROLS: Final = ("zwlr_data_control_manager_v1", "ext_data_control_manager_v1")
+"""Two names of one protocol. KWin has only the second since 6.5."""
 OURS: Final = "application/x-lucid-guest"
 """A MIME type that marks our own offers."""
 READ_BYTES: Final = 1 << 18
@@ -33,7 +34,7 @@ READ_BYTES: Final = 1 << 18
 class _Selection(WaylandSession):
     """The clipboard selection of a Wayland session. The compositor also reports our own offers."""
 
-    wanted: Mapping[str, int] = {SEAT: 1, CONTROL: 1}
+    wanted: Mapping[str, int] = dict.fromkeys((SEAT, *CONTROLS), 1)
 
     def __init__(self, path: str) -> None:
         self._offers = dict[int, list[str]]()
@@ -43,9 +44,10 @@ class _Selection(WaylandSession):
         super().__init__(path, CaptureTarget("", ""))
 
     def _begin(self) -> None:
-        if not all(self._globals.values()):
+        control = next((name for name in CONTROLS if self._globals[name]), None)
+        if not (control and self._globals[SEAT]):
             raise NoDisplayError(f"the compositor of {self._name} does not allow access to its clipboard: {X_SESSION}")
-        seat, self._control = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, CONTROL))
+        seat, self._control = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, control))
         self._device = self._new()
         self._send(self._control, 1, struct.pack("=II", self._device, seat))
         self._round_trip()
@@ -90,6 +92,9 @@ class _Selection(WaylandSession):
                 for former in [offer for offer in self._offers if offer != self._copied]:
                     del self._offers[former]
                     self._send(former, 1)
+            case self._device, 3:  # the primary selection, which is never shared
+                if self._offers.pop(primary := struct.unpack("=I", body)[0], None) is not None:
+                    self._send(primary, 1)
             case self._source, 0:
                 self._give(self._offered.get(unpack_string(body), b""), self._files.pop(0))
                 self.fetches += 1

@@ -8,6 +8,7 @@ from typing import Final
 
 import trio
 
+from node.sharing.clipboards.portal_clipboard import PortalClipboard
 from node.sharing.host.desktop import SharedDesktop
 from pipeline.proofs.rights import Right
 from pipeline.sources.portal.dialog import InputDevices
@@ -50,7 +51,7 @@ class PortalConsent:
         portal, desktop = self._portal, self._desktop
         devices = {Right.KEYBOARD: InputDevices.KEYBOARD, Right.MOUSE: InputDevices.POINTER}
         withheld = {right: WITHHELD for right, device in devices.items() if device not in portal.devices}
-        if portal.abilities.clipboard and not portal.has_clipboard:
+        if isinstance(desktop.clipboard, PortalClipboard) and not portal.has_clipboard:
             withheld |= dict.fromkeys((Right.PASTE, Right.COPY), CLIPBOARD_WITHHELD)
         withheld = {right: why for right, why in withheld.items() if right not in desktop.grants.refusals}
         if Right.PASTE in withheld and Right.PASTE not in desktop.grants.withheld:

@@ -116,13 +116,16 @@ async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSessio
         refusals |= dict.fromkeys((Right.KEYBOARD, Right.MOUSE), WINDOW_ONLY if portal.is_window else NO_REMOTE_CONTROL)
         return Devices(NoInputInjector(), clipboard, refusals)
     session = _socket_of(display)
+    back_end = await find_back_end(portal.bus)
     with suppress(NoDisplayError):
-        if not portal.abilities.clipboard:  # before version 6.4, Plasma has the protocol of wlroots instead
+        # Plasma's portal has no clipboard before 6.4, and never enables it up to 6.5.2. That is not the owner's
+        # refusal: unlike GNOME's, the dialog has no switch for it.
+        if not portal.abilities.clipboard or (back_end == "kde" and not portal.has_clipboard):
             clipboard = await trio.to_thread.run_sync(WaylandClipboard, session)
         refusals = {}
     stack.callback(clipboard.close)
     keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
-    injector = PortalInputInjector(portal, keymap, await find_back_end(portal.bus), count)
+    injector = PortalInputInjector(portal, keymap, back_end, count)
     return Devices(injector, clipboard, refusals)
 
 

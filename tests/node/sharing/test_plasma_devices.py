@@ -1,6 +1,7 @@
 """Guests' input and the clipboard on a model of KDE Plasma. tests/system/test_other_desktops.py has the real 6.3.
 
-Source: xdg-desktop-portal-kde 5.27 to 6.7 (remotedesktop.cpp, waylandintegration.cpp); KWin's fakeinputbackend.cpp.
+Source: xdg-desktop-portal-kde 5.27 to 6.7 (remotedesktop.cpp, waylandintegration.cpp); KWin's fakeinputbackend.cpp
+and datacontroldevicemanager_v1.cpp.
 """
 
 import os
@@ -15,17 +16,24 @@ from typing import Any, cast
 import pytest
 import trio
 
+from node.sharing.clipboards.portal_clipboard import PortalClipboard
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.host.portal_consent import PortalConsent
 from node.sharing.input.devices import Devices, open_devices
 from node.sharing.input.portal_input import NOT_IN_LAYOUT
+from pipeline.proofs.rights import Right
+from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import pack_string, unpack_string
-from tests.desktops.desktop import session_folder
+from tests.desktops.desktop import TEXT, session_folder
 from tests.desktops.fake.keyboard import SHIFT, Keyboard
 from tests.node.sharing.test_portal_devices import ASCII
 
 Version = tuple[int, ...]
 VERSIONS = [(6, 3, 5), (6, 5, 3)]
 EVDEV_OFFSET = 8
+OFFER = 0xFF000000
+WLR, EXT = "zwlr_data_control_manager_v1", "ext_data_control_manager_v1"
 QT_ANGLE_PER_DISTANCE, QT_ANGLE_PER_STEP = 12, 120
 """How Qt converts scrolling that comes without steps. Source: qwaylandinputdevice.cpp."""
 
@@ -34,7 +42,8 @@ class Plasma:
     """Plays the portal session, its bus and KWin."""
 
     is_window, is_live, streams = False, True, ()
-    devices: Devices
+    devices = InputDevices.KEYBOARD | InputDevices.POINTER
+    opened: Devices
 
     def __init__(self, version: Version, layouts: str, active: int) -> None:
         self.version, self.bus = version, SimpleNamespace(is_running=self._is_running, call=self._get_layout)
@@ -42,12 +51,16 @@ class Plasma:
         self.has_clipboard = version >= (6, 5, 3)
         self.distances = [0, 0]
         self.typed = ""
+        self.offers = 0
+        """The offers that Lucid has not destroyed."""
+        self._globals = ["wl_seat", *[EXT] * (version >= (6, 4)), *[WLR] * (version < (6, 5))]
+        self._selection: tuple[trio.SocketStream, int] | None = None
         self.presses = list[tuple[int, str]]()
         """The keysym of each key and the number of each button, with the modifiers that were down."""
         self._active, self._keyboard, self._first = active, Keyboard(layouts, active), Keyboard(layouts, 0)
 
     async def send(self, *events: Sequence[Any]) -> None:
-        await trio.to_thread.run_sync(self.devices.injector.inject, events, lambda _right: True)
+        await trio.to_thread.run_sync(self.opened.injector.inject, events, lambda _right: True)
 
     async def _is_running(self, service: str) -> bool:
         return service == "org.freedesktop.impl.portal.desktop.kde"
@@ -96,7 +109,8 @@ class Plasma:
                 emit(stream, new, 0, bytes(4))
             case "wl_display", 1:
                 objects[new] = "wl_registry"
-                emit(stream, new, 0, struct.pack("=I", 0) + pack_string("wl_seat") + struct.pack("=I", 1))
+                for number, name in enumerate(self._globals):
+                    emit(stream, new, 0, struct.pack("=I", number) + pack_string(name) + struct.pack("=I", 1))
             case "wl_registry", 0:
                 new = int.from_bytes(body[-4:], sys.byteorder)
                 objects[new] = unpack_string(body, 4)
@@ -106,6 +120,24 @@ class Plasma:
                 with open(os.memfd_create("keymap"), "wb", buffering=0) as file:
                     size = file.write(self._keyboard.keymap_text + b"\0")
                     emit(stream, new, 0, struct.pack("=II", 1, size), file.fileno())
+            case _, 0 | 1 if kind in {WLR, EXT}:
+                objects[new] = ("source", "device")[opcode]
+                if (kind, opcode) == (EXT, 1):  # its first version already reports selected text
+                    objects[OFFER], self.offers = "offer", 1
+                    for event in (0, 3):
+                        emit(stream, new, event, struct.pack("=I", OFFER))
+            case "device", 0:
+                self._selection = stream, new
+            case "offer", 1:
+                self.offers -= 1
+
+    async def paste(self) -> bytes:
+        assert self._selection, "nothing was copied"
+        reading, writing = os.pipe()
+        emit(*self._selection, 0, pack_string(TEXT), writing)
+        os.close(writing)
+        async with trio.lowlevel.FdStream(reading) as pipe:
+            return b"".join([data async for data in pipe])
 
 
 def emit(stream: trio.SocketStream, source: int, opcode: int, body: bytes, *fds: int) -> None:
@@ -121,7 +153,7 @@ async def sharing(version: Version, layouts: str = "us", active: int = 0) -> Asy
         listener.listen()
         async with trio.open_nursery() as nursery:
             await nursery.start(trio.serve_listeners, plasma.serve_wayland, [trio.SocketListener(listener)])
-            async with open_devices(path, portal=cast(PortalSession, plasma)) as plasma.devices:
+            async with open_devices(path, portal=cast(PortalSession, plasma)) as plasma.opened:
                 yield plasma
             nursery.cancel_scope.cancel()
 
@@ -143,7 +175,7 @@ async def test_characters_are_typed_in_the_active_layout(
 ) -> None:
     async with sharing(version, layouts, active) as plasma:
         await plasma.send(["t", text], ["t", "ñ" if "ru" in layouts else "ж"])
-    assert (plasma.typed, plasma.devices.injector.lost_keys) == (text, (1, NOT_IN_LAYOUT))
+    assert (plasma.typed, plasma.opened.injector.lost_keys) == (text, (1, NOT_IN_LAYOUT))
 
 
 @pytest.mark.parametrize("version", VERSIONS, ids=str)
@@ -153,3 +185,26 @@ async def test_modifiers_apply_to_keys_and_buttons(version: Version) -> None:
         await plasma.send(["t", "y"])
     pressed = [press for press in plasma.presses if press[0] < SHIFT]
     assert pressed == [(ord("z"), "ctrl"), (0xFF51, "ctrl+shift"), (0x110, "alt"), (ord("y"), "")]
+
+
+@pytest.mark.parametrize("version", [(6, 3, 5), (6, 4, 0), (6, 5, 2)], ids=str)
+async def test_clipboard_works_without_the_portals_and_without_a_dialog(version: Version) -> None:
+    said, seen = list[str](), trio.Event()
+    seen.set()
+    async with sharing(version) as plasma, trio.open_nursery() as nursery:
+        clipboard = plasma.opened.clipboard
+        grants = SimpleNamespace(refusals=plasma.opened.refusals, withheld={}, in_use={Right.PASTE})
+        desktop = SimpleNamespace(clipboard=clipboard, grants=grants, set_withheld=grants.withheld.update)
+        consent = PortalConsent(cast(PortalSession, plasma), cast(SharedDesktop, desktop), seen, said.append)
+        consent.ask_if_needed([Right.PASTE])
+        assert (grants.refusals, grants.withheld, said) == ({}, {}, [])
+        nursery.start_soon(clipboard.watch, lambda: False, said.append)
+        await clipboard.put("from the guest ✓")
+        assert await plasma.paste() == "from the guest ✓".encode()
+        assert plasma.offers == 0
+        nursery.cancel_scope.cancel()
+
+
+async def test_portals_clipboard_is_used_where_it_works() -> None:
+    async with sharing((6, 5, 3)) as plasma:
+        assert isinstance(plasma.opened.clipboard, PortalClipboard)
