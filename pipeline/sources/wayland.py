@@ -23,8 +23,18 @@ OUTPUT = "wl_output"
 SCREENCOPY = "zwlr_screencopy_manager_v1"
 XDG_OUTPUTS = "zxdg_output_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3, XDG_OUTPUTS: 1}
-FORMATS: Final = {0: False, 1: False, 0x34324258: True, 0x34324241: True}
-"""The supported wl_shm pixel formats, and whether their first byte is red instead of blue."""
+FORMATS: Final = {
+    0: (4, 8, False),  # ARGB8888
+    1: (4, 8, False),  # XRGB8888
+    0x34324241: (4, 8, True),  # ABGR8888
+    0x34324258: (4, 8, True),  # XBGR8888
+    0x34324742: (3, 8, True),  # BGR888, from Nvidia's driver
+    0x30335241: (4, 10, False),  # ARGB2101010
+    0x30335258: (4, 10, False),  # XRGB2101010
+    0x30334241: (4, 10, True),  # ABGR2101010
+    0x30334258: (4, 10, True),  # XBGR2101010
+}
+"""The supported wl_shm formats: bytes per pixel, bits per colour, and whether the lowest bits are red, not blue."""
 TRANSFORM_MAX: Final = 4
 """Output transforms 1 to 3 are quarter turns, and 4 is a mirror. The rare rotated and mirrored ones are unsupported."""
 
@@ -49,7 +59,8 @@ class SharedFrame(NamedTuple):
     width: int
     height: int
     stride: int
-    is_rgb: bool
+    format: int
+    """A key of FORMATS."""
     is_flipped: bool
     """Whether the last row comes first."""
     transform: int
@@ -282,7 +293,7 @@ class Compositor(WaylandSession):
         assert self._memory is not None
         form, width, height, stride = self._shape
         transform = self._outputs[self._output][1]
-        return SharedFrame(memoryview(self._memory), width, height, stride, FORMATS[form], self._flipped, transform)
+        return SharedFrame(memoryview(self._memory), width, height, stride, form, self._flipped, transform)
 
     def request_frame(self) -> None:
         """Ask the compositor for another frame as soon as the screen changes."""
@@ -307,7 +318,10 @@ class Compositor(WaylandSession):
         """Provide a buffer of the size that the compositor announced, and request the copy."""
         form, width, height, stride = self._shape
         if form not in FORMATS:
-            raise NoDisplayError(f"the compositor of {self._name} hands out pictures in a form that cannot be recorded")
+            raise NoDisplayError(
+                f"the compositor of {self._name} sends pictures in the pixel format {form:#x}, which cannot be "
+                "recorded: set the monitor to 8 or 10 bits per colour, or start the compositor with WLR_RENDERER=pixman"
+            )
         if self._shape != self._made:
             size = stride * height
             self._made = self._shape

@@ -4,7 +4,7 @@ import numpy as np
 
 from pipeline.sources.rectangles import Rect, paint
 from pipeline.sources.source import Picture
-from pipeline.sources.wayland import Compositor, SharedFrame
+from pipeline.sources.wayland import FORMATS, Compositor, SharedFrame
 from pipeline.sources.x11.viewport import Area, CaptureTarget
 from pipeline.sources.zones import Zones, locate_zones
 from pipeline.video.tile_layer import Pixels
@@ -43,10 +43,17 @@ class WaylandScreen(Compositor):
 
 
 def _upright_copy(frame: SharedFrame) -> Pixels:
-    pixels: Pixels = np.ndarray((frame.height, frame.width, 4), np.uint8, frame.data, 0, (frame.stride, 4, 1))
+    size, bits, is_rgb = FORMATS[frame.format]
+    pixels: Pixels = np.ndarray((frame.height, frame.width, size), np.uint8, frame.data, 0, (frame.stride, size, 1))
+    if (size, bits) != (4, 8):
+        packed, pixels = pixels, np.full((frame.height, frame.width, 4), 255, np.uint8)
+        for channel in range(3):  # the assignment keeps the low 8 bits
+            pixels[..., channel] = (
+                packed[..., channel] if bits == 8 else packed.view("<u4")[..., 0] >> (10 * channel + 2)
+            )
     words = pixels.view(np.uint32)[::-1] if frame.is_flipped else pixels.view(np.uint32)
     words = words[:, ::-1] if frame.transform == 4 else np.rot90(words, -frame.transform)
     pixels = words.copy().view(np.uint8)
-    if frame.is_rgb:
+    if is_rgb:
         pixels[..., [0, 2]] = pixels[..., [2, 0]]
     return pixels
