@@ -68,8 +68,9 @@ async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_
     # With a remembered consent, a pause would end the screen sharing and remove its stop button.
     async with start([SMALL]) as desktop, desktop.agreeing(remember=False) as dialogs:
         desktop.enter(monkeypatch)
-        async with recording(home) as recorder:
+        async with recording(home, "--indicator") as recorder:
             await awaited("frame", lambda: list(home.rglob("0-*.journal")), 60)
+            await awaited("warning", lambda: "shows no indicator" in (home.parent / "err").read_text())  # no Xwayland
             await run(home, "pause")
             await desktop.owner.press_stop()
             result = await outcome(home, recorder, 0)

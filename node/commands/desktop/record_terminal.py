@@ -216,6 +216,11 @@ async def _indicate(recorder: Recorder, name: str, console: Console) -> None:
     with recorder.subscribe(on_state=show):
         async with trio.open_nursery() as nursery:
             await nursery.start(desktop.run)
+            if not desktop.has_indicator:
+                console.warn(
+                    "this desktop shows no indicator (on Wayland it needs Xwayland and DISPLAY): stop the recording "
+                    "with Ctrl-C or in the web UI"
+                )
             desktop.announce("recording", "Lucid is recording this screen.")
 
 

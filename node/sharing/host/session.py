@@ -31,7 +31,7 @@ from node.sharing.host.host_commands import HostCommandHandler
 from node.sharing.host.link_offer import LinkOffer
 from node.sharing.host.links import LinkSharing
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
-from node.sharing.host.owner_view import OwnerView
+from node.sharing.host.owner_view import NO_DISPLAY, OwnerView
 from node.sharing.host.portal_consent import PortalConsent
 from node.sharing.host.rdp_host import RdpServer
 from node.sharing.host.request import FPS, ShareRequest
@@ -240,6 +240,8 @@ class SharingHost:
                 offer=offer,
             )
             await nursery.start(view.run)
+        elif request.indicator:
+            observer.say(NO_DISPLAY)
 
     async def _close_when_stopped(self) -> None:
         recorder = self._recorder

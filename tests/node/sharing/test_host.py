@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+import trio
 
 from consensus.ids import NodeId
 from node.exits import UsageError
@@ -61,3 +62,22 @@ async def test_invitation_for_a_returning_guest_is_tied_to_the_node_and_ends_wit
         host._desktop.redeem(secret, guest)
     with pytest.raises(GuestRefusedError, match="ended your visit"):
         host._readmit(Role.CLIENT, guest)
+
+
+@pytest.mark.parametrize("wayland", ["", "wayland-9"], ids=["no display", "no Xwayland"])
+async def test_owner_without_an_indicator_is_told_how_to_admit_and_stop(
+    wayland: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("DISPLAY", "DBUS_SESSION_BUS_ADDRESS"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("WAYLAND_DISPLAY", wayland)
+    told, observer, unused = list[str](), ShareObserver(), cast(Any, SimpleNamespace(offer=None))
+    monkeypatch.setattr(observer, "say", told.append)
+    request = ShareRequest(fresh=True, indicator=True)
+    context = HostContext(Home(tmp_path), KEYS[0], request, SharedDisplay(":1"), unused, observer, print)
+    host = SharingHost(context, Recorder(), OPENING, tmp_path, Devices(NoInputInjector(), unused, {}))
+    async with trio.open_nursery() as nursery:
+        await host._take_display(nursery, None)
+        nursery.cancel_scope.cancel()
+    (message,) = told
+    assert all(part in message for part in ("no indicator", "`lucid-node shares`", "web UI"))
