@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Final, NoReturn
+from typing import Final, NoReturn, cast
 
 import trio
 from trio_websocket import HandshakeError, wrap_client_stream
@@ -13,13 +13,14 @@ from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.calls import ConsentArguments
-from node.sharing.guest.viewer import Visit
+from node.sharing.guest.silence import SILENCE_S, WatchedStream
+from node.sharing.guest.viewer import RightsMessage, Visit
 from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
 from node.sharing.links.link import Link
 from node.sharing.links.link_handshake import GuestHandshake, LinkedDesktop
 from node.sharing.links.websocket_stream import WebSocketStream
-from node.sharing.protocol import BadMessageError, SharingMessageKind
+from node.sharing.protocol import DIALOG_S, BadMessageError, SharingMessageKind
 from node.tor.socks import DialFailedError
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import consent
@@ -30,11 +31,13 @@ ADVICE: Final = "Check that it is still being shared, and that `share` has repor
 
 
 class LinkConnector:
-    """Opens authenticated streams to the desktop behind a link. `dial` opens a stream to its gateway."""
+    """Opens authenticated streams to the desktop behind a link. `dial` reaches its gateway on a new circuit."""
 
     def __init__(self, link: Link, identity: KeyPair, dial: Callable[[], Awaitable[trio.SocketStream]]) -> None:
         self.link = link
         self.identity = identity
+        self.patience_s = SILENCE_S
+        """How long a stream may be silent before it ends."""
         self._dial = dial
         self._handshake = GuestHandshake(link, identity)
 
@@ -42,7 +45,7 @@ class LinkConnector:
     async def open(self) -> AsyncIterator[tuple[WebSocketStream, LinkedDesktop]]:
         """Open a stream until the context exits. Raises UnavailableError, or CheckFailedError if it is refused."""
         try:
-            stream = await self._dial()
+            stream = WatchedStream(await self._dial(), lambda: self.patience_s)
         except DialFailedError as error:
             raise UnavailableError(f"the link is unreachable: {error}") from error
         async with stream, bare_nursery() as nursery:
@@ -50,12 +53,13 @@ class LinkConnector:
                 with trio.fail_after(HANDSHAKE_S):
                     address = self.link.address
                     most = PIECE_BYTES_MAX + 5
-                    socket = WebSocketStream(
-                        await wrap_client_stream(nursery, stream, address, "/desk", max_message_size=most)
-                    )
+                    plain = cast(trio.SocketStream, stream)  # the library uses only the methods of any stream
+                    connection = await wrap_client_stream(nursery, plain, address, "/desk", max_message_size=most)
+                    socket = WebSocketStream(connection)
                     desktop = await self._authenticate(socket)
             except (HandshakeError, BadMessageError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 raise UnavailableError("the desktop did not complete the link's handshake") from error
+            nursery.start_soon(stream.ping_when_quiet, connection)
             async with socket:
                 yield socket, desktop
             nursery.cancel_scope.cancel()
@@ -101,6 +105,10 @@ class LinkVisit(Visit):
     async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""
         return self._connector.identity.sign(claim.domain, Network(bytes.fromhex(self._network)), receipt_message(seen))
+
+    def _rights(self, rights: RightsMessage) -> None:
+        """Wait longer during a pause, because a `share` that is suspended with Ctrl-Z answers nothing."""
+        self._connector.patience_s = DIALOG_S if rights.get("paused") else SILENCE_S
 
 
 @asynccontextmanager

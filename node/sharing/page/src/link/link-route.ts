@@ -1,7 +1,7 @@
 // The route straight to the owner's gateway. The page does a node's work: the handshake, consent and receipts.
 import { type Bytes, bigEndian, fromUtf8, hex, isZero, join, same, unhex, utf8 } from "../bytes.ts"
 import { messageOf } from "../dom.ts"
-import { dismissNote, notify, setStatus, showCard } from "../notices.ts"
+import { dismissNote, isNoteShown, notify, setStatus, showCard } from "../notices.ts"
 import { consentMessage, hash, isSignedByOwner, openPolicy, type Session } from "../proofs.ts"
 import { closeConnection, endVisit, type Failure, onMessage, type Route, send, sendJson } from "../visit/connection.ts"
 import { askConsent } from "../visit/consent.ts"
@@ -10,6 +10,7 @@ import { on, update, visit } from "../visit/state.ts"
 import type { Link } from "./address.ts"
 import { Identity } from "./identity.ts"
 import { RECEIPT_MS, Receipts } from "./receipts.ts"
+import { NEW_CIRCUIT, SilenceWatch } from "./silence.ts"
 
 const RETRY_MAX_MS = 5000
 const PROBABLY_ENDED_MS = 120_000
@@ -17,6 +18,8 @@ const SLOW_RETRY_MS = 30_000
 const TERMS =
   "The owner records this session: the screen, your actions on it, file transfers and chat. " +
   "If you agree, this page signs that you have been informed of this."
+const SILENT = `Nothing arrives from the desktop, so the Tor circuit may be stuck. If this lasts, ${NEW_CIRCUIT}`
+const SEEMS_ENDED = `The desktop has not answered for two minutes. The session has probably ended. If it has not, ${NEW_CIRCUIT}`
 const NEW_LINK = "ask the owner for a new link"
 
 type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string>
@@ -32,6 +35,11 @@ interface Terms {
 function stop(reason: string, title: string, button = ""): void {
   endVisit(reason, { title, button })
   closeConnection()
+}
+
+function showSilence(isSilent: boolean): void {
+  if (isSilent) notify(SILENT, true)
+  else if (isNoteShown(SILENT)) dismissNote()
 }
 
 /** Handle a JSON message, and end the visit if that fails. */
@@ -55,6 +63,8 @@ export class LinkRoute implements Route {
   private proven: { of: Session; receipts: Receipts } | null = null
   private hasSentName = false
   private seemsEnded = false
+  private isPaused = false
+  private readonly silence = new SilenceWatch(showSilence)
 
   constructor(private readonly link: Link) {
     this.socketUrl = `ws://${link.host}/desk`
@@ -68,6 +78,12 @@ export class LinkRoute implements Route {
     onChecked<Challenge>(Kind.link, (challenge) => this.answer(challenge))
     onChecked<Terms>(Kind.terms, (terms) => this.askConsent(terms))
     on("welcome", (welcome) => this.onWelcome(welcome))
+    on("received", (kind) => this.noteActivity(kind === Kind.terms))
+    on("rights", (rights) => {
+      this.isPaused = Boolean(rights.paused)
+      this.noteActivity()
+    })
+    on("ended", () => this.silence.stop())
     on("frame", (frame) => this.proven?.receipts.recordReceived(frame))
     on("frameDone", (number, outcome) => {
       send(Kind.shown, bigEndian(number, 4))
@@ -93,12 +109,17 @@ export class LinkRoute implements Route {
     }
     if (elapsedMs < PROBABLY_ENDED_MS) return Math.min(RETRY_MAX_MS, 250 * 2 ** attempts)
     setStatus("the session has probably ended; still trying to connect")
-    if (!this.seemsEnded) notify("The desktop has not answered for two minutes. The session has probably ended.", true)
+    if (!this.seemsEnded) notify(SEEMS_ENDED, true)
     this.seemsEnded = true
     return SLOW_RETRY_MS
   }
 
+  private noteActivity(opensDialog = false): void {
+    if (!visit.isOver) this.silence.restart(opensDialog || this.isPaused)
+  }
+
   private greet(): void {
+    this.noteActivity()
     const { key, reveal } = this.identity
     sendJson(Kind.link, { secret: hex(this.link.secret), key: hex(key), commitment: hex(hash([reveal])), node: false })
   }
@@ -140,6 +161,7 @@ export class LinkRoute implements Route {
       owner: hex(of.owner),
       onAgree: (name) => {
         this.identity.name = name
+        this.noteActivity()
         send(Kind.consent, this.identity.sign("consent", of.network, consentMessage(of.session, named, terms.started)))
         this.sendName() // the owner is asked about this guest at once
       },

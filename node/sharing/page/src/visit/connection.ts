@@ -99,6 +99,7 @@ function dispatch(message: Bytes): void {
   if (!route.accepts(kind)) return
   if (!hasResponded) dismissNote()
   hasResponded = true
+  emit("received", kind)
   for (const handler of handlers.get(kind) ?? []) handler(message.subarray(1))
 }
 

@@ -33,6 +33,8 @@ export type Outcome = "shown" | "unseen" | "received"
 interface Events {
   opened: []
   closed: []
+  /** A message has arrived, and is about to be handled. */
+  received: [kind: string]
   welcome: [Welcome]
   /** The current connection is no longer waiting, or never had to. */
   admitted: []

@@ -1,0 +1,86 @@
+"""The viewer's connection to a link, on a mock clock and against a gateway that can fall silent."""
+
+import json
+import subprocess
+from functools import cache
+
+import pytest
+
+from tests.page.build import NODE
+from tests.viewer.build import bundle_script
+
+pytestmark = pytest.mark.component
+BROWSER = """
+let now = 0, lastTimer = 0
+const timers = new Map(), performance = {now: () => now}, setInterval = () => {}
+const setTimeout = (call, ms = 0) => (timers.set(++lastTimer, {call, at: now + ms}), lastTimer)
+const clearTimeout = id => timers.delete(id)
+const pass = async seconds => {
+  for (const end = now + 1000 * seconds; now < end; now += 250) {
+    for (const [id, {call, at}] of timers) if (at <= now) { timers.delete(id); call() }
+    await new Promise(setImmediate)
+  }
+}
+const elements = {}, $ = id => elements[id] ??= new HTMLElement()
+class HTMLElement { hidden = true; textContent = "" }
+const [HTMLCanvasElement, HTMLTextAreaElement, HTMLDialogElement] = Array(3).fill(HTMLElement)
+const document = {getElementById: $}, note = () => $("note").hidden ? "" : $("note-text").textContent
+const gateway = {isUp: true, allowsFetch: true}
+let socket, delay = 0, failedAt = 0
+// As in Firefox's WebSocketChannel.cpp: each failure delays the next opening by half as much again, up to a minute.
+class WebSocket {
+  constructor() {
+    socket = this
+    if (now - failedAt >= 60000 + delay) delay = 0
+    setTimeout(() => {
+      this.isOpen = gateway.isUp
+      delay = this.isOpen ? 0 : Math.min(60000, 1.5 * delay || 400)
+      if (this.isOpen) return this.onopen()
+      failedAt = now
+      this.onclose({code: 1006, reason: ""})
+    }, Math.max(0, failedAt + delay - now))
+  }
+  send() {}
+  close() { this.isOpen = false }
+}
+const fetch = async () => { if (!gateway.isUp || !gateway.allowsFetch) throw new TypeError("NetworkError") }
+const receive = (kind, fields) => socket.onmessage({data: Buffer.from(kind + JSON.stringify(fields))})
+"""
+START = """
+await module.loadHash()
+const route = new module.LinkRoute({host: "127.0.0.1:1", secret: new Uint8Array(16)})
+route.accepts = () => true  // the system tests cover the handshake
+route.askConsent = () => {}
+module.startVisit(route)
+await pass(1)
+"""
+ADVICE = "press Save to keep your video, then choose “New Tor circuit for this site”"
+
+
+@cache
+def viewer():
+    return bundle_script("../../../../tests/viewer/link_route.ts", "--global-name=module")
+
+
+def run(steps):
+    """Run statements once the first WebSocket is open, and return their result."""
+    script = f"(async () => {{{BROWSER}{viewer()}{START}{steps}}})().then(found => console.log(JSON.stringify(found)))"
+    return json.loads(subprocess.run([NODE], input=script, check=True, stdout=subprocess.PIPE, text=True).stdout)
+
+
+@pytest.mark.parametrize(
+    ("last", "deadline_s"),
+    [("'R', {}", 60), ("'R', {waiting: true}", 60), ("'R', {paused: true}", 660), ("'T', {}", 660)],
+    ids=["admitted", "waiting", "paused", "consent"],
+)
+def test_guest_is_told_what_to_press_while_the_circuit_is_silent(last, deadline_s):
+    before, during, after = run(f"""
+        await pass(50); receive({last})
+        await pass({deadline_s - 1}); const before = note()
+        await pass(2); const during = note()
+        receive("R", {{}}); return [before, during, note()]""")
+    assert (before, ADVICE in during, after) == ("", True, "")
+
+
+def test_silence_after_the_visit_is_not_reported():
+    assert run("receive('N', 'ended'); receive('R', {}); await pass(700); return note()") == ""

@@ -1,0 +1,89 @@
+"""`connect LINK` gives up a circuit that has gone silent, but not one that is only slow or idle."""
+
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+import trio
+from trio.testing import memory_stream_pair
+
+from node.sharing.guest.link_guest import LinkConnector, LinkVisit
+from node.sharing.protocol import DIALOG_S
+from node.sharing.protocol import SharingMessageKind as Kind
+from tests.node.sharing.linked import LinkedHarness
+from tests.node.sharing.test_desktop import KEYS
+
+
+class Circuit:
+    """Carries one byte in `byte_s` seconds from the owner, or everything at once."""
+
+    def __init__(self):
+        self.byte_s = 0.0
+
+    async def carry(self, source, sink, *, is_slow):
+        async for data in source:
+            for part in [data[at : at + 1] for at in range(len(data))] if is_slow and self.byte_s else [data]:
+                await trio.sleep(self.byte_s if is_slow else 0)
+                with suppress(trio.BrokenResourceError):
+                    await sink.send_all(part)
+
+
+class Page:
+    """A viewer that sends nothing, and notes the kinds of the messages that it gets."""
+
+    def __init__(self):
+        self.kinds = []
+
+    async def get_message(self):
+        await trio.sleep_forever()
+
+    async def send_message(self, message):
+        self.kinds.append(message[0])
+
+
+@asynccontextmanager
+async def linked():
+    async with trio.open_nursery() as nursery:
+        stage, circuit = LinkedHarness(nursery, 1), Circuit()
+
+        async def dial():
+            (ours, near), (far, theirs) = memory_stream_pair(), memory_stream_pair()
+            nursery.start_soon(lambda: circuit.carry(near, far, is_slow=False))
+            nursery.start_soon(lambda: circuit.carry(far, near, is_slow=True))
+            nursery.start_soon(stage.gateway.serve, theirs)
+            return ours
+
+        yield stage, circuit, LinkConnector(stage.link(10**9), KEYS[0], dial)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("is_paused", "deadline_s"), [(False, 60), (True, DIALOG_S)])
+async def test_silent_circuit_is_given_up_and_the_same_link_works_again(autojump_clock, is_paused, deadline_s):
+    async with linked() as (stage, circuit, connector):
+        async with connector.open() as (_, desktop):
+            visit, page = LinkVisit(connector, desktop, lambda _line: None), Page()
+        stage.desk.set_recording_state(is_paused=is_paused, missing="")
+
+        async def freeze():
+            await trio.sleep(1)
+            circuit.byte_s = 1e9
+
+        for _ in range(2):
+            began, circuit.byte_s = trio.current_time(), 0
+            page.kinds.clear()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(freeze)
+                with trio.fail_after(2 * DIALOG_S):
+                    await visit._relay(page)
+            assert Kind.WELCOME in page.kinds
+            assert trio.current_time() - began == pytest.approx(deadline_s, abs=5)
+        assert not visit.ended.is_set()
+
+
+async def test_slow_message_and_open_consent_dialog_are_not_silence(autojump_clock):
+    async with linked() as (_, circuit, connector), connector.open() as (socket, _):
+        circuit.byte_s = 1
+        await socket.send(Kind.HELLO, connector.link.secret)
+        await socket.expect(Kind.TERMS)
+        assert trio.current_time() > 120
+        await socket.expect(Kind.RIGHTS)  # the dialog has expired
+        assert trio.current_time() > DIALOG_S
