@@ -84,3 +84,22 @@ def test_guest_is_told_what_to_press_while_the_circuit_is_silent(last, deadline_
 
 def test_silence_after_the_visit_is_not_reported():
     assert run("receive('N', 'ended'); receive('R', {}); await pass(700); return note()") == ""
+
+
+def reconnection_s(outage_s, allows_fetch="true"):
+    """Return how long after an outage the viewer is connected again."""
+    return run(f"""
+        Object.assign(gateway, {{isUp: false, allowsFetch: {allows_fetch}}}); socket.onclose({{code: 1006}})
+        await pass({outage_s}); gateway.isUp = true
+        let waited = 0
+        for (; !socket.isOpen && waited < 300; waited++) await pass(1)
+        return waited""")
+
+
+@pytest.mark.parametrize(("outage_s", "most_s"), [(80, 6), (115, 6), (240, 31)])
+def test_firefox_does_not_delay_the_connection_after_an_outage(outage_s, most_s):
+    assert reconnection_s(outage_s) <= most_s
+
+
+def test_viewer_reconnects_if_the_browser_blocks_its_other_requests():
+    assert reconnection_s(10, allows_fetch="false") <= 70

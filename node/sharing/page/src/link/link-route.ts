@@ -15,6 +15,10 @@ import { NEW_CIRCUIT, SilenceWatch } from "./silence.ts"
 const RETRY_MAX_MS = 5000
 const PROBABLY_ENDED_MS = 120_000
 const SLOW_RETRY_MS = 30_000
+/** Firefox has forgotten a single failed WebSocket after this time. */
+const FORGOTTEN_MS = 61_000
+/** How long tor tries to reach an onion service. */
+const PROBE_MS = 120_000
 const TERMS =
   "The owner records this session: the screen, your actions on it, file transfers and chat. " +
   "If you agree, this page signs that you have been informed of this."
@@ -63,6 +67,7 @@ export class LinkRoute implements Route {
   private proven: { of: Session; receipts: Receipts } | null = null
   private hasSentName = false
   private seemsEnded = false
+  private closedAt = 0
   private isPaused = false
   private readonly silence = new SilenceWatch(showSilence)
 
@@ -72,6 +77,7 @@ export class LinkRoute implements Route {
     this.address = utf8(link.host)
     on("opened", () => this.greet())
     on("closed", () => {
+      this.closedAt = performance.now()
       this.proven = null
       this.hasSentName = false
     })
@@ -112,6 +118,20 @@ export class LinkRoute implements Route {
     if (!this.seemsEnded) notify(SEEMS_ENDED, true)
     this.seemsEnded = true
     return SLOW_RETRY_MS
+  }
+
+  /**
+   * Firefox delays a WebSocket by up to a minute after repeated failures, and abandons it after 20 seconds. It does
+   * neither to a request, and any answer to that will do.
+   */
+  async isWorthTrying(): Promise<boolean> {
+    const options = { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) } as const
+    try {
+      await fetch(`http://${this.link.host}/probe`, options)
+      return true
+    } catch {
+      return performance.now() - this.closedAt > FORGOTTEN_MS // the browser may block requests only
+    }
   }
 
   private noteActivity(opensDialog = false): void {

@@ -19,6 +19,8 @@ export interface Route {
   accepts(kind: string): boolean
   /** Tell the guest about a failed connection, and return the milliseconds until the next attempt. */
   retry(failure: Failure): number
+  /** Find out whether another WebSocket is worth opening, after several have failed. */
+  isWorthTrying?(): Promise<boolean>
   setName(name: string): void
 }
 
@@ -117,10 +119,22 @@ function onClosed(closed: WebSocket, code: number, reason: string): void {
     })
     return
   }
+  scheduleRetry(reason)
+}
+
+function scheduleRetry(reason: string): void {
   if (!attempts) failingSince = performance.now()
   setStatus(`${reason || "the connection was lost"}; reconnecting`)
   const failure = { reason, attempts: attempts++, elapsedMs: performance.now() - failingSince, hasResponded }
-  retryTimer = setTimeout(connect, route.retry(failure))
+  retryTimer = setTimeout(retry, route.retry(failure))
+}
+
+async function retry(): Promise<void> {
+  const timer = retryTimer
+  const isWorthTrying = attempts < 2 || !route.isWorthTrying || (await route.isWorthTrying())
+  if (timer !== retryTimer || socket || visit.isOver) return // the guest has acted meanwhile
+  if (isWorthTrying) connect()
+  else scheduleRetry("")
 }
 
 function onWelcome(welcome: Welcome): void {
