@@ -293,6 +293,18 @@ class Firefox(Browser):
         url = page if isinstance(page, str) else page.as_uri()
         await self._of_tab("browsingContext.navigate", url=url, wait="complete")
 
+    async def preload(self, function: str) -> None:
+        """Call a JavaScript function in every later page before its own scripts, as an extension can."""
+        await self._tell("script.addPreloadScript", functionDeclaration=function)
+
+    async def text_without_scripts(self) -> str:
+        """Return the visible text of a page in which JavaScript is off, so that no promise is ever settled."""
+        target = {"context": self._tab}
+        said = await self._tell(
+            "script.evaluate", expression="document.body.innerText", target=target, awaitPromise=False
+        )
+        return str(said["result"]["value"])
+
     async def reload(self) -> None:
         await self._of_tab("browsingContext.reload", wait="complete")
 

@@ -1,7 +1,7 @@
 """Firefox ESR as a stand-in for Tor Browser, which cannot be pointed at a private Tor network.
 
-The preferences are those of Tor Browser 15 that matter to a page. Its patches and NoScript are not imitated. Source:
-Tor Browser's 000-tor-browser.js and 001-base-profile.js.
+The preferences are those of Tor Browser 15 that matter to a page. Its patches and its save dialog are not imitated.
+Source: Tor Browser's 000-tor-browser.js, 001-base-profile.js and SecurityLevel.sys.mjs.
 """
 
 import json
@@ -42,6 +42,21 @@ PREFERENCES: Final[dict[str, bool | int | str]] = {
     "network.captive-portal-service.enabled": False,
     "network.connectivity-service.enabled": False,
 }
+SAFER: Final = {
+    "javascript.options.ion": False,
+    "javascript.options.baselinejit": False,
+    "javascript.options.native_regexp": False,
+    "javascript.options.asmjs": False,
+    "mathml.disabled": True,
+    "gfx.font_rendering.graphite.enabled": False,
+    "gfx.font_rendering.opentype_svg.enabled": False,
+    # NoScript blocks these two.
+    "javascript.options.wasm": False,
+    "webgl.disabled": True,
+}
+"""What the Safer level changes. NoScript also blocks media until the user allows it, which no preference imitates."""
+SAFEST: Final = SAFER | {"svg.disabled": True, "javascript.enabled": False}
+"""What the Safest level changes. It is NoScript that blocks scripts there."""
 
 
 def browser_command(profile: Path, socks: Path, downloads: Path, url: str) -> list[str]:

@@ -17,7 +17,7 @@ from consensus.records import pack
 from consensus.signing import KeyPair, digest
 from node.sharing.input.input_queue import LostKeys
 from node.sharing.policies.policy_file import parse_policy
-from node.testbed.tor_browser import PREFERENCES
+from node.testbed.tor_browser import PREFERENCES, SAFER, SAFEST
 from pipeline.proofs.policy import sign_policy
 from pipeline.proofs.visit import verify_visit
 from pipeline.sources import sound
@@ -34,6 +34,21 @@ LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"
 WARNS_BEFORE_CLOSING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
 STANDARD = {name: value for name, value in PREFERENCES.items() if not name.startswith("network.")} | REAL_FOCUS
 WITHOUT_WASM = STANDARD | {"javascript.options.wasm": False}
+NOSCRIPT_MEDIA = """() => {
+  if (sessionStorage.allowsMedia) return
+  MediaSource.prototype.addSourceBuffer = () => {
+    setTimeout(() => {
+      const video = document.querySelector("video[src^=blob]"), box = document.createElement("a")
+      const {width, height, position} = getComputedStyle(video)
+      Object.assign(box.style, {width, height, position, display: "block"})
+      box.id = "placeholder"
+      box.onclick = () => { sessionStorage.allowsMedia = true; location.reload() }
+      video.replaceWith(box)
+    })
+    throw new Error("MediaSource blocked by NoScript")
+  }
+}"""
+"""How NoScript blocks media at the Safer level, without its confirmation. Source: its media.js and PlaceHolder.js."""
 RED, BLUE = (200, 40, 60), (30, 90, 220)
 COLOUR_TOLERANCE = 9
 """Less than the error of a conversion with BT.601 in place of BT.709."""
@@ -358,8 +373,26 @@ async def test_guest_is_told_when_the_owner_cannot_be_trusted(tmp_path):
         await window.until("$('note').innerText.includes('does not match what you received')")
 
 
-async def test_link_stays_unused_if_the_browser_has_no_decoder(tmp_path):
-    async with visiting(tmp_path, WITHOUT_WASM | {"media.mediasource.enabled": False}) as guest:
-        await guest.window.page.show(guest.stage.link().text())
-        await guest.window.page.says("Change the level to “Standard”")
-        assert len(guest.stage.desk.guest_list.unused(Millis(guest.stage.now))) == 1
+async def test_safer_level_leads_to_the_desktop_by_allowing_media(tmp_path):
+    async with visiting(tmp_path, STANDARD | SAFER) as guest:
+        window, stage = guest.window, guest.stage
+        await window.page.preload(NOSCRIPT_MEDIA)
+        await window.page.show(stage.link().text())
+        for words in ("allow media for this site", "Bookmark this page"):
+            await window.page.says(words)
+        assert len(stage.desk.guest_list.unused(Millis(stage.now))) == 1
+        await window.until("$('placeholder')?.offsetHeight > 100")
+        await window.click("#placeholder")
+        await awaited("the link's handshake", lambda: stage.announced)
+        await guest.agree()
+        assert await window.until("lucid.decoder") == "Media Source"
+        await guest.sees(RED)
+
+
+async def test_safest_level_gets_instructions_that_keep_the_link():
+    async with linked_desktop() as stage, windowed("firefox", STANDARD | SAFEST) as window:
+        await window.page.show(stage.link().text())
+        text = await window.page.text_without_scripts()
+        for words in ("needs JavaScript", "Bookmark this page", "Change the level to “Standard”"):
+            assert words in text
+        assert len(stage.desk.guest_list.unused(Millis(stage.now))) == 1

@@ -2,7 +2,7 @@
 //
 // A video element plays by the clock, but frames should appear as they arrive. So they get consecutive times that are
 // closer together than frames ever arrive, and the element is always waiting at the end of what it has.
-import { create, messageOf } from "../dom.ts"
+import { byId, create, messageOf, setVisible } from "../dom.ts"
 import { type Frame, retimed, type Segment } from "../mp4.ts"
 import { type Decoder, type DecoderKind, type DecoderOutput, type Picture, PROBE_CODEC } from "./decoder.ts"
 
@@ -182,9 +182,14 @@ export async function probeMediaSource(): Promise<DecoderKind | null> {
   const video = createVideo()
   try {
     await attachBuffer(video, PROBE_CODEC)
-  } finally {
-    removeVideo(video)
+  } catch {
+    // NoScript is about to replace the element with a box of the same size, on which a click allows media.
+    video.className = ""
+    byId("blocked-media").append(video)
+    setVisible("allow-media", true)
+    return null
   }
+  removeVideo(video)
   return {
     name: "Media Source",
     supports: (segment) => Source.isTypeSupported(typeOf(segment.codec)),
