@@ -20,7 +20,7 @@ class Circuit:
 
     def __init__(self, monkeypatch):
         self.bytes, self.limit, self.stalled = 0, None, trio.Event()
-        self._connections = set()
+        self._connections, self._is_cut = set(), False
         receive, send = GatewayConnection.receive_some, GatewayConnection.send_all
 
         async def receive_some(connection, most=None):
@@ -39,6 +39,9 @@ class Circuit:
         self._connections.add(connection)
         if connection.is_desktop:
             return
+        if self._is_cut and data.startswith(b"PUT ") and b"at=" not in data.partition(b"\r\n")[0]:
+            # Firefox repeats the whole request by itself, which succeeds if the page happens to reconnect first.
+            raise trio.BrokenResourceError
         self.bytes += len(data)
         if self.limit and self.bytes > self.limit:
             self.limit = None
@@ -47,10 +50,12 @@ class Circuit:
 
     async def stall_during(self, start):
         self.bytes, self.limit, self.stalled = 0, PART, trio.Event()
+        self._is_cut = False
         await start
         await awaited("stalled transfer", self.stalled.is_set)
 
     def cut(self):
+        self._is_cut = True
         for connection in self._connections:
             connection.scope.cancel()
 

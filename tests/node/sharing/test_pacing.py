@@ -160,7 +160,7 @@ def test_keyframe_and_its_tiles_cause_no_further_keyframes_on_a_slow_link(mbit, 
 
 async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
     asked = []
-    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25)
+    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
     for number in range(2 * KEY_FRAMES):
         if number < KEY_FRAMES + 100:
             broadcast.note_input()
