@@ -124,7 +124,7 @@ class RdpServer:
         self.door = folder / "door"
         self.clipboard = X11Clipboard(lock)
         self.taken = trio.Lock()
-        self._guest = NodeId(b"")
+        self.guest = NodeId(b"")
         """The lock held by the connected RDP guest, and that guest's node."""
         self._connection = open_display(display)
         self._connection.xinput_query_version()
@@ -180,12 +180,15 @@ class RdpServer:
         """Create the Guest for an RDP client. Raises GuestRefusedError."""
         if watches:
             raise GuestRefusedError("view-only guests must use a browser: run the command again without --rdp")
-        if self.taken.locked() and self._guest != node:
+        self.check_free(node)
+        return RdpGuest(self, hear, partial(wait_until_allowed, node), node, since, send)
+
+    def check_free(self, node: NodeId) -> None:
+        """Raise GuestRefusedError if another guest has the connection."""
+        if self.taken.locked() and self.guest != node:
             raise GuestRefusedError(
                 "another guest is using the only RDP connection: run the command again without --rdp"
             )
-        self._guest = node
-        return RdpGuest(self, hear, partial(wait_until_allowed, node), node, since, send)
 
 
 class RdpGuest(Guest):
@@ -254,6 +257,8 @@ class RdpGuest(Guest):
 
     async def _relay(self) -> None:
         await self._wait_until_allowed()
+        self._server.check_free(self.node)  # another guest may have been admitted while this one waited
+        self._server.guest = self.node
         async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
             self._begun.set()
             self._server.allow(self._rights)
