@@ -1,7 +1,7 @@
 """The test runner: `python -m tests [unit|component|system|extended|all|long] [pytest arguments]`.
 
-Without any argument it runs the unit tier, most of the component tier and one system test for each feature; `extended`
-runs the rest of these tiers.
+Without any argument it runs most unit and component tests, and one system test for each feature; `extended` runs the
+rest of these tiers and measures the coverage.
 
 Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
@@ -48,6 +48,7 @@ CORES_MAX: Final = 8
 """More workers would cost more in memory than they save."""
 PYTEST: Final = (sys.executable, "-m", "pytest")
 COVERAGE: Final = (sys.executable, "-m", "coverage")
+_UNTRACED: Final = " and (not traced or hypothesis or scaled)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,8 +124,8 @@ def environment() -> dict[str, str]:
 def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     """Return the jobs that run these tiers concurrently.
 
-    The component tier includes the coverage job. Other jobs skip the tests of that job, except for unit tests that
-    run on fewer examples under coverage.
+    The component tier and the extended run include the coverage job. The jobs beside it skip its tests, except for
+    those that run on fewer examples under coverage.
     """
     cores = min(len(os.sched_getaffinity(0)), CORES_MAX)
     gate = ["-p", "tests.scheduling", "-p", "tests.workers", f"--gate={directory}"]
@@ -134,16 +135,18 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     if FEATURE in tiers:
         files = dict.fromkeys(test.partition("::")[0] for test in FEATURE_TESTS)
         jobs.append(Job("system", FEATURE, FEATURE.marks, [*gate, f"--workers={cores + 1}", *files]))
+    if QUICK in tiers:
+        jobs.append(Job("quick", QUICK, QUICK.marks, [*gate, f"--workers={2 * cores + 1}"]))
     if COSTLY in tiers:
-        jobs.append(Job("costly", COSTLY, COSTLY.marks, [*gate, f"--workers={cores}", *COSTLY_FILES]))
-    components = {COMPONENT, QUICK}.intersection(tiers)
-    for tier in components:
-        jobs.append(Job("component", tier, f"{tier.marks} and not traced", [*gate, f"--workers={2 * cores}"]))
+        jobs.append(Job("costly", COSTLY, COSTLY.marks + _UNTRACED, [*gate, f"--workers={cores + 1}", *COSTLY_FILES]))
+    if COMPONENT in tiers:
+        jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, f"--workers={2 * cores}"]))
+    for tier in {COMPONENT, COSTLY}.intersection(tiers):
         command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
         examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
         jobs.append(Job("coverage", tier, "traced and not long", [*gate, *COVERED], command, examples))
     if UNIT in tiers:
-        untraced = " and (not traced or hypothesis or scaled)" if components else ""
+        untraced = _UNTRACED if COMPONENT in tiers else ""
         jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"--workers={cores}"]))
     return jobs
 

@@ -19,7 +19,7 @@ from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
 from tests.features import COSTLY_FILES, is_feature_test
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
-from tests.selection import LONG, MARKERS, TIERS, is_traced
+from tests.selection import LONG, MARKERS, QUICK, TIERS, is_traced
 
 # Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
 # imported after this line.
@@ -88,7 +88,9 @@ def pytest_timeout_set_timer() -> Generator[None, object, object]:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Skip the import of files that have no tests of the selected tier. None leaves the decision to other plugins."""
     expression = config.option.markexpr
-    wanted = [tier for tier in (*TIERS, LONG) if f"{expression} and ".startswith(f"{tier.marks} and ")]
+    wanted = [tier for tier in (*TIERS, QUICK, LONG) if f"{expression} and ".startswith(f"{tier.marks} and ")]
     if not wanted or not collection_path.name.startswith("test_"):
         return None
+    if wanted[0] is QUICK and str(collection_path).endswith(COSTLY_FILES):
+        return True
     return None if wanted[0].may_have(collection_path.read_text()) else True

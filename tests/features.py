@@ -38,13 +38,23 @@ FEATURES: Final = {
 FEATURE_TESTS: Final = tuple(f"tests/{entry}" for entries in FEATURES.values() for entry in entries)
 
 COSTLY_FILES: Final = (
+    "tests/consensus/test_checkpoint_sync.py",
+    "tests/consensus/test_club.py",
+    "tests/consensus/test_long_proofs.py",
+    "tests/consensus/test_participant.py",
+    "tests/consensus/test_pool_signer.py",
     "tests/contracts/test_artefacts.py",
     "tests/contracts/test_governance.py",
+    "tests/contracts/test_proofs.py",
     "tests/contracts/test_routers.py",
+    "tests/interop/test_js.py",
     "tests/netsim/test_adversaries.py",
     "tests/netsim/test_batch.py",
+    "tests/netsim/test_blocks.py",
+    "tests/netsim/test_cli.py",
     "tests/netsim/test_clubs.py",
     "tests/netsim/test_copies.py",
+    "tests/netsim/test_determinism.py",
     "tests/netsim/test_durability.py",
     "tests/netsim/test_economy.py",
     "tests/netsim/test_fuzz.py",
@@ -58,15 +68,24 @@ COSTLY_FILES: Final = (
     "tests/netsim/test_trials.py",
     "tests/netsim/test_two_worlds.py",
     "tests/netsim/test_whatif.py",
+    "tests/node/appliance/test_tor_package.py",
     "tests/node/backup/test_backups.py",
     "tests/node/backup/test_destination.py",
+    "tests/node/backup/test_many.py",
     "tests/node/backup/test_prune.py",
+    "tests/node/backup/test_s3.py",
     "tests/node/chain/test_executor.py",
     "tests/node/chain/test_governance_api.py",
     "tests/node/chain/test_outbox.py",
+    "tests/node/chain/test_proposal_effect.py",
+    "tests/node/daemon/test_standalone.py",
+    "tests/node/overlay/test_club_repair.py",
+    "tests/node/overlay/test_gossip.py",
+    "tests/node/overlay/test_replicate.py",
     "tests/node/overlay/test_sweep.py",
     "tests/node/overlay/test_witnessing.py",
     "tests/node/payouts/test_estimate.py",
+    "tests/node/payouts/test_handover.py",
     "tests/node/payouts/test_month_close.py",
     "tests/node/payouts/test_on_tron.py",
     "tests/node/payouts/test_payday_load.py",
@@ -88,6 +107,7 @@ COSTLY_FILES: Final = (
     "tests/node/test_keys.py",
     "tests/node/test_portability.py",
     "tests/node/test_restoring.py",
+    "tests/node/tor/test_network.py",
     "tests/node/updates/test_updater.py",
     "tests/node/wallet/test_restored.py",
     "tests/node/web/test_payouts_page.py",
@@ -102,7 +122,7 @@ COSTLY_FILES: Final = (
     "tests/test_tiers.py",
     "tests/viewer/test_visit_file.py",
 )
-"""Files whose component tests are left to the extended run. Each needs over seven CPU-seconds."""
+"""Files whose unit and component tests are left to the extended run. Each needs about seven CPU-seconds or more."""
 
 
 def is_feature_test(test_id: str) -> bool:

@@ -28,20 +28,21 @@ SYSTEM: Final = Tier("system", "system and not long", lambda text: "mark.system"
 FEATURE: Final = Tier("system", f"{SYSTEM.marks} and feature", SYSTEM.may_have)
 """The system tests that tests/features.py lists."""
 EXTENDED: Final = Tier("extended", f"{SYSTEM.marks} and not feature", SYSTEM.may_have)
-QUICK: Final = Tier("component", f"{COMPONENT.marks} and not costly", COMPONENT.may_have)
-COSTLY: Final = Tier("costly", f"{COMPONENT.marks} and costly", COMPONENT.may_have)
-"""The component tests in the files that tests/features.py leaves to the extended run."""
+QUICK: Final = Tier("quick", "not system and not long and not costly", COMPONENT.may_have)
+"""The unit and component tests of the default run, which one job collects together."""
+COSTLY: Final = Tier("costly", "not system and not long and costly", COMPONENT.may_have)
+"""The unit and component tests in the files that tests/features.py leaves to the extended run."""
 LONG: Final = Tier("long", "long", lambda text: "mark.long" in text)
 TIERS: Final = (UNIT, COMPONENT, SYSTEM)
 """The tiers of `./lucid test all`."""
-DEFAULT: Final = (UNIT, QUICK, FEATURE)
+DEFAULT: Final = (QUICK, FEATURE)
 """The tiers of `./lucid test` without arguments."""
 
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
     "feature: a system test that `./lucid test` runs; set automatically (see tests/features.py)",
-    "costly: a component test that `./lucid test extended` runs; set automatically (see tests/features.py)",
+    "costly: a test that `./lucid test extended` runs; set automatically (see tests/features.py)",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )

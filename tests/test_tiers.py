@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import ROOT, Outcome, counts, progress, total, verdict
+from tests.__main__ import ROOT, Outcome, counts, plan, progress, total, verdict
 from tests.features import COSTLY_FILES, FEATURE_TESTS, is_feature_test
-from tests.selection import COSTLY, COVERED, DEFAULT, EXTENDED, FILES, TIERS, TIMES
+from tests.selection import COSTLY, DEFAULT, EXTENDED, FILES, TIERS, TIMES
 
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
@@ -69,7 +69,12 @@ def test_default_and_extended_runs_divide_each_tier_without_loss() -> None:
         marks = dict(zip(("component", "system", "long", "feature", "costly"), values, strict=True))
         divided = sum(eval(tier.marks, dict(marks)) for tier in (*DEFAULT, EXTENDED, COSTLY))
         assert divided == sum(eval(tier.marks, dict(marks)) for tier in TIERS) == (not marks["long"]), marks
-    assert [file for file in COSTLY_FILES if not (ROOT / file).is_file() or file.startswith(COVERED)] == []
+    assert [file for file in COSTLY_FILES if not (ROOT / file).is_file()] == []
+
+
+def test_coverage_is_measured_once_by_the_extended_and_the_whole_run(tmp_path: Path) -> None:
+    for tiers, expected in ((DEFAULT, 0), ((EXTENDED, COSTLY), 1), (TIERS, 1)):
+        assert [job.name for job in plan(tiers, tmp_path)].count("coverage") == expected
 
 
 def test_progress_counts_each_file_of_a_job_once(tmp_path: Path) -> None:
