@@ -5,6 +5,7 @@ SOCKS port that is a Unix socket, and it would hide tor's error codes. At this l
 cookies, no content decoding and no automatic redirects. No name is resolved here: tor resolves it.
 """
 
+import secrets
 import select
 import socket
 import ssl
@@ -12,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -79,7 +81,8 @@ class HttpClient:
 
     With a SOCKS port every request goes through it, even one for a loopback address, so a remote server cannot direct
     us to a local service. Without one only loopback is reachable. Clients with different `isolation` share no circuit.
-    A connection that was unused for `idle_s` is not used again.
+    A connection that was unused for `idle_s` is not used again. After a failed dial or `timeout_s` of silence, the
+    next request with the same `isolation` takes a new circuit.
     """
 
     def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float, idle_s: float | None = None) -> None:
@@ -141,19 +144,47 @@ class HttpClient:
             raise HttpError("the request contains characters that HTTP does not allow", retry=False) from None
 
 
+class _Circuit:
+    """A SOCKS label, which stands for the circuit that tor keeps for it."""
+
+    def __init__(self) -> None:
+        self.label = secrets.token_hex(8)
+        self.has_failed = False
+
+
+class _CircuitChoice:
+    """Keeps one circuit until it fails. tor itself attaches every retry to the same silent circuit."""
+
+    def __init__(self) -> None:
+        self._circuit = _Circuit()
+
+    def current(self) -> _Circuit:
+        if self._circuit.has_failed:
+            self._circuit = _Circuit()
+        return self._circuit
+
+
+@lru_cache
+def _choice_for(_isolation: str) -> _CircuitChoice:
+    """Share a choice between clients, since a new circuit for each short-lived one would cost seconds."""
+    return _CircuitChoice()
+
+
 class _Dialer(httpcore.NetworkBackend):
     """The only place where this client opens a socket."""
 
     def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float) -> None:
         self._socks = socks
-        self._isolation = isolation
+        self._choice = _choice_for(isolation)
         self._timeout_s = timeout_s
 
     def connect_tcp(self, host: str, port: int, *_: Any, **__: Any) -> httpcore.NetworkStream:
         if self._socks is not None:
+            circuit = self._choice.current()
             try:
-                return _SocketStream(plain_socket(self._socks, host, port, self._isolation, self._timeout_s))
+                return _SocketStream(plain_socket(self._socks, host, port, circuit.label, self._timeout_s), circuit)
             except DialFailedError as error:
+                circuit.has_failed = True
                 raise HttpError(str(error), retry=error.retry) from error
         if not is_loopback(host):
             raise HttpError(f"{host} is not on this machine and can only be reached through tor", retry=False)
@@ -165,21 +196,31 @@ class _Dialer(httpcore.NetworkBackend):
                 failure = failure or error
                 continue
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return _SocketStream(connection)
+            return _SocketStream(connection, _Circuit())
         raise httpcore.ConnectError(str(failure)) from failure
 
 
 class _SocketStream(httpcore.NetworkStream):
     """A connected socket, with its timeout already set, as httpcore uses it."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: socket.socket, circuit: _Circuit) -> None:
         self._socket = connection
+        self._circuit = circuit
+
+    @contextmanager
+    def _noting_silence(self) -> Iterator[None]:
+        try:
+            yield
+        except TimeoutError:
+            self._circuit.has_failed = True
+            raise
 
     def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
         del timeout
         _CHECK_CANCELLED.get()()
         try:
-            return self._socket.recv(max_bytes)
+            with self._noting_silence():
+                return self._socket.recv(max_bytes)
         except OSError as error:
             raise httpcore.ReadError(str(error)) from error
 
@@ -189,7 +230,8 @@ class _SocketStream(httpcore.NetworkStream):
         try:
             while rest:  # sendall would apply the timeout to the whole body, which takes minutes on a slow circuit
                 _CHECK_CANCELLED.get()()
-                rest = rest[self._socket.send(rest[:_WRITE_BYTES]) :]
+                with self._noting_silence():
+                    rest = rest[self._socket.send(rest[:_WRITE_BYTES]) :]
         except TimeoutError as error:
             raise HttpError(str(error)) from error
         except OSError as error:  # httpcore then reads the response: a server may refuse before the body's end
@@ -206,7 +248,9 @@ class _SocketStream(httpcore.NetworkStream):
             with _LOADING:
                 if not ssl_context.cert_store_stats()["x509"]:
                     ssl_context.load_default_certs()  # only now: it is slow, and onions and loopback rarely use TLS
-            return _SocketStream(ssl_context.wrap_socket(self._socket, server_hostname=server_hostname))
+            with self._noting_silence():
+                secured = ssl_context.wrap_socket(self._socket, server_hostname=server_hostname)
+            return _SocketStream(secured, self._circuit)
         except ssl.SSLCertVerificationError as error:
             raise UntrustedCertificateError(error.verify_message, retry=False) from error
         except OSError as error:
@@ -217,7 +261,7 @@ class _SocketStream(httpcore.NetworkStream):
     def get_extra_info(self, info: str) -> Any:
         if info != "is_readable":
             return None
-        if self._socket.fileno() < 0:
+        if self._socket.fileno() < 0 or self._circuit.has_failed:  # the pool then discards this idle connection
             return True
         poller = select.poll()  # an idle connection that is readable has been closed by the server
         poller.register(self._socket, select.POLLIN)

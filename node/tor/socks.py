@@ -19,8 +19,8 @@ from consensus.errors import LucidError
 from node.net.endpoints import Endpoint, connect, format_endpoint
 from node.tor.onion import SUFFIX, Onion
 
-DIAL_S: Final = 45.0
-"""Dial timeout. tor waits up to 120 s for a dead service, but a live one responds within 15 s on the public network."""
+DIAL_S: Final = 120.0
+"""Dial timeout, equal to tor's SocksTimeout. A new tor waits 60 s for a circuit before it tries another."""
 
 BACKEND_REFUSED: Final = 0x01
 

@@ -3,12 +3,14 @@
 import socket
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from node.tor import http
 from node.tor.http import HttpClient, HttpError, UntrustedCertificateError
+from node.tor.socks import DialFailedError
 from tests.node.backup.fake_s3 import FakeS3, Reply, fake_s3
 from tests.node.backup.servers import socks_to
 from tests.node.tor.certificates import server_context
@@ -85,3 +87,30 @@ def test_tls_verifies_issuer_and_host_name(short: Path, monkeypatch: pytest.Monk
             assert client.request("PUT", "https://storage.example/", {}, data, max_bytes=len(data)).body == data
             with pytest.raises(UntrustedCertificateError, match="mismatch"):
                 client.request("GET", "https://other.example/", {}, max_bytes=0)
+
+
+@pytest.mark.parametrize("step", ["dial", "tls", "upload", "response"])
+def test_circuit_is_kept_until_it_is_silent(server: FakeS3, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
+    labels = list[str]()
+
+    def dial(_socks: Path, host: str, _port: int, label: str, silence_s: float) -> socket.socket:
+        labels.append(label)
+        if host != "silent.example":
+            return socket.create_connection(("127.0.0.1", server.port), silence_s)
+        if step == "dial":
+            raise DialFailedError(host, "timed out", code=None, retry=True)
+        ours, theirs = socket.socketpair()
+        stack.enter_context(theirs)
+        ours.settimeout(0.01)
+        return ours
+
+    monkeypatch.setattr(http, "plain_socket", dial)
+    with ExitStack() as stack:
+        first, second, other = (stack.enter_context(closing(HttpClient(Path(), name, 60))) for name in "aab")
+        first.request("GET", "http://storage.example", {}, max_bytes=4)
+        url = "https://silent.example" if step == "tls" else "http://silent.example"
+        with pytest.raises(HttpError, match="timed out"):
+            second.request("PUT", url, {}, bytes(8 << 20 if step == "upload" else 0), max_bytes=4)
+        for client in (first, second, other):  # the first has an idle connection on the silent circuit
+            client.request("GET", "http://storage.example", {}, max_bytes=4)
+    assert [labels.index(label) for label in labels] == [0, 0, 2, 2, 4]

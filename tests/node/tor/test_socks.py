@@ -103,7 +103,7 @@ async def test_hanging_dial_times_out_and_closes_connection(
 
     async with socks_port(silent) as socks:
         autojump_clock.autojump_threshold = 0.1
-        with pytest.raises(DialFailedError, match="within 45 s") as failed:
+        with pytest.raises(DialFailedError, match="within 120 s") as failed:
             await dial_onion(socks, ONION, 80, "p")
         await ended.wait()
     assert failed.value.retry
