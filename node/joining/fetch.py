@@ -28,9 +28,11 @@ from node.tor.socks import DialFailedError
 from node.tor.transport import parse_multiaddr
 from pipeline.clock import wall_ms
 
-TOR_ATTEMPTS: Final = 2
+TOR_ATTEMPTS: Final = 10
 """Dials per member. The onion service of a node that has just started takes a minute or two to become reachable."""
-RETRY_S: Final = 45
+RETRY_S: Final = 15
+RETRYING_S: Final = 180
+"""A failure after this long is final. It leaves a second attempt after the slowest dial and a silent exchange."""
 GRACE_S: Final = 10
 """How long the other members get after the first response, since they may have a newer revision."""
 _DAMAGED_LINK: Final = re.compile(r"[^/.]{0,16}:[a-z2-7]{40}[^/.]*", re.IGNORECASE)
@@ -97,6 +99,7 @@ async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FetchedNetwo
     """Query all of a link's members at once, and combine their responses. Raises UnavailableError if there is none."""
     networks: list[FetchedNetwork] = []
     failures: dict[bytes, str] = {}
+    began = trio.current_time()
 
     async def ask(address: bytes) -> None:
         for attempt in range(attempts):
@@ -105,7 +108,7 @@ async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FetchedNetwo
                 networks.append(_verify(await _request(dial, address, link), link))
             except PeerUnreachableError as error:
                 failures[address] = str(error)
-                if not networks:
+                if not networks and trio.current_time() - began < RETRYING_S:
                     continue
             except PeerRejectedError as error:
                 failures[address] = str(error)

@@ -131,8 +131,9 @@ class Dialler:
     async def _reach(self, address: bytes, peer: NodeId) -> tuple[NoiseStream, bytes]:
         stream = await self._transport.dial(address, peer)
         try:
-            sealed = NoiseStream(stream, await self._identity.secure_outbound(stream, peer))
-            return sealed, await agree_on_yamux(sealed, dialled=True)
+            with trio.fail_after(self._limits.handshake_ms / 1000):
+                sealed = NoiseStream(stream, await self._identity.secure_outbound(stream, peer))
+                return sealed, await agree_on_yamux(sealed, dialled=True)
         except BaseException:
             with trio.CancelScope(shield=True):
                 await trio.aclose_forcefully(stream)

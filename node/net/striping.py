@@ -28,7 +28,7 @@ BLOCK: Final = 64
 IDLE_S: Final = 5
 """Idle time after which a node duplicates another's remaining range."""
 QUIET_S: Final = 50
-"""Silence after which a node loses its stripe. A dial over Tor alone can take most of that."""
+"""Silence after which a node loses its stripe. It excludes the dial, which tor allows two minutes."""
 
 
 class Source(NamedTuple):
@@ -149,11 +149,16 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
 
 async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, whole: bytearray) -> bool:
     """Download an assigned byte range from a storage node, and return whether it is complete."""
+    patience = trio.CancelScope()
+
+    def restart() -> None:
+        patience.deadline = trio.current_time() + QUIET_S
+
     try:
-        with trio.move_on_after(QUIET_S) as patience:
-            async with aclosing(pieces(swarm, source.node, source.what, stripe.at, stripe.end - stripe.at)) as coming:
+        with patience:
+            async with aclosing(pieces(swarm, source.node, source.what, stripe.at, _left(stripe), restart)) as coming:
                 async for piece in coming:
-                    patience.deadline = trio.current_time() + QUIET_S
+                    restart()
                     wanted = source.decode(piece, stripe.at)[: stripe.end - stripe.at]
                     whole[stripe.at : stripe.at + len(wanted)] = wanted
                     stripe.at += len(wanted)

@@ -139,14 +139,17 @@ async def serve(stream: PeerStream, find: Find) -> None:
             await stream.aclose()
 
 
-async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: int) -> AsyncGenerator[bytes, None]:
+async def pieces(
+    swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: int, on_open: Callable[[], None] = lambda: None
+) -> AsyncGenerator[bytes, None]:
     """Download a byte range of a replica from a peer, yielding the bytes as they arrive.
 
     Raises PeerUnreachableError if the transfer stops early, and PeerRejectedError if the peer does not have the replica
-    or reports a size other than `what.size`.
+    or reports a size other than `what.size`. `on_open` is called once the peer is reached.
     """
     stream = await swarm.open_stream(peer, PROTOCOL)
     try:
+        on_open()
         await _write(stream, Ask(what.chunk, what.root, offset, most))
         try:
             given = await _read(stream, Give)

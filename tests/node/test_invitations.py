@@ -138,3 +138,28 @@ def test_forged_and_foreign_files_are_refused(monkeypatch: pytest.MonkeyPatch) -
     forged = replace(seal_terms(TERMS, AUTHOR), signature=foreign.signature)
     with pytest.raises(UnavailableError, match=r"asleep; it sent the file of another network; .* signature"):
         _ask(monkeypatch, None, Welcome(foreign, ()), Welcome(forged, ()))
+
+
+async def test_member_may_take_two_minutes_to_publish_its_address(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def request(*_arguments: object) -> Welcome:
+        if trio.current_time() < 120:
+            raise PeerUnreachableError("no descriptor was found")
+        return Welcome(seal_terms(TERMS, AUTHOR), ())
+
+    monkeypatch.setattr(fetch, "_request", request)
+    assert (await fetch.ask_members(LINK, None, fetch.TOR_ATTEMPTS)).terms == TERMS
+
+
+async def test_slow_and_silent_member_is_dialled_twice(autojump_clock: trio.testing.MockClock) -> None:
+    dialled = []
+
+    async def dial(address: bytes) -> trio.abc.Stream:
+        dialled.append(address)
+        await trio.sleep(120)
+        return trio.testing.memory_stream_pair()[0]
+
+    with pytest.raises(UnavailableError, match="did not respond in time"):
+        await fetch.ask_members(LINK, dial, fetch.TOR_ATTEMPTS)
+    assert sorted(dialled) == sorted(2 * LINK.addresses)

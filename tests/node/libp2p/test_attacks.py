@@ -11,17 +11,19 @@ import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from random import Random
+from types import SimpleNamespace
 from typing import Final
 
 import pytest
 import trio
-from trio.testing import MockClock
+from trio.testing import MockClock, memory_stream_pair
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.bulk import PIECE_BYTES, QUEUE_BYTES
 from node.libp2p.channels import EXCHANGE_PROTOCOLS
 from node.libp2p.connection import MUXER, NoiseStream, agree_on_yamux
+from node.libp2p.dialling import Dialler
 from node.libp2p.framing import prefix_length
 from node.libp2p.multistream import proposal
 from node.libp2p.secure import NOISE, Identity, NoiseSession
@@ -340,6 +342,18 @@ async def test_incomplete_handshake_times_out(victim: AttackTarget, mock_clock: 
             pass
         raise trio.BrokenResourceError
     await stream.aclose()
+
+
+async def test_dial_gives_up_a_circuit_that_is_silent_during_the_handshake(autojump_clock: MockClock) -> None:
+    async def dial(_address: bytes, _isolation: bytes) -> trio.abc.Stream:
+        await trio.sleep(70)
+        return memory_stream_pair()[0]
+
+    transport = SimpleNamespace(dial=dial, handles=bool)
+    dialler = Dialler(Identity(keys_of(1)), transport, lambda _peer: [b"address"], LIMITS)
+    with pytest.raises(PeerUnreachableError, match="in time"):
+        await dialler.dial(NodeId(keys_of(2).public))
+    assert trio.current_time() == 70 + 30
 
 
 @pytest.mark.parametrize("muxer", ["/mplex/6.7.0", MUXER])

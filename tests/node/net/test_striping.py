@@ -166,3 +166,18 @@ def test_stripes_cover_every_byte_under_any_sequence_of_operations(
             send(0, size)
             give(0, 0)
     assert come == b"\1" * size
+
+
+async def test_dial_may_take_as_long_as_tor_allows(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_stream = MemorySwarm.open_stream
+
+    async def open_slowly(swarm: MemorySwarm, peer: NodeId, protocol: str) -> PeerStream:
+        await trio.sleep(120)
+        return await open_stream(swarm, peer, protocol)
+
+    monkeypatch.setattr(MemorySwarm, "open_stream", open_slowly)
+    whole, _ = await download([Holder(HOLDERS[0])])
+    assert whole is not None
+    assert whole == DATA
