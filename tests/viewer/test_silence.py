@@ -1,4 +1,4 @@
-"""`connect LINK` gives up a circuit that has gone silent, but not one that is only slow or idle."""
+"""Each end of a link gives up a circuit that has gone silent, but not one that is only slow or idle."""
 
 from contextlib import asynccontextmanager, suppress
 
@@ -6,7 +6,10 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
+from node.net.http import PrefixedStream
+from node.sharing.guest import link_guest
 from node.sharing.guest.link_guest import LinkConnector, LinkVisit
+from node.sharing.links.gateway import GUEST_SILENCE_S
 from node.sharing.protocol import DIALOG_S
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.node.sharing.linked import LinkedHarness
@@ -18,13 +21,26 @@ class Circuit:
 
     def __init__(self):
         self.byte_s = 0.0
+        self.is_cut = False
 
     async def carry(self, source, sink, *, is_slow):
         async for data in source:
+            if self.is_cut:
+                continue
             for part in [data[at : at + 1] for at in range(len(data))] if is_slow and self.byte_s else [data]:
                 await trio.sleep(self.byte_s if is_slow else 0)
                 with suppress(trio.BrokenResourceError):
                     await sink.send_all(part)
+
+
+class BrowserStream(PrefixedStream):
+    """A guest's stream that, like a browser's, has no deadline and sends no pings."""
+
+    def __init__(self, stream, _patience_s):
+        super().__init__(stream, b"")
+
+    async def ping_when_quiet(self, _connection):
+        pass
 
 
 class Page:
@@ -87,3 +103,27 @@ async def test_slow_message_and_open_consent_dialog_are_not_silence(autojump_clo
         assert trio.current_time() > 120
         await socket.expect(Kind.RIGHTS)  # the dialog has expired
         assert trio.current_time() > DIALOG_S
+
+
+async def test_silent_first_handshake_is_repeated_on_a_new_circuit(autojump_clock):
+    async with linked() as (stage, _, connector):
+        silent = [memory_stream_pair()[0]]
+
+        async def dial():
+            return silent.pop() if silent else await connector._dial()
+
+        desktop = await LinkConnector(connector.link, KEYS[0], dial).identify()
+        assert desktop.session == stage.desk.opening.session
+
+
+async def test_idle_guest_keeps_a_seat_and_a_vanished_one_loses_it(autojump_clock, monkeypatch):
+    monkeypatch.setattr(link_guest, "WatchedStream", BrowserStream)
+    async with linked() as (stage, circuit, connector), trio.open_nursery() as nursery:
+        nursery.start_soon(LinkVisit(connector, await connector.identify(), lambda _line: None)._relay, Page())
+        await trio.sleep(2 * GUEST_SILENCE_S)
+        circuit.is_cut = True
+        await trio.sleep(GUEST_SILENCE_S - 20)
+        assert stage.desk.connections
+        await trio.sleep(40)
+        assert not stage.desk.connections
+        nursery.cancel_scope.cancel()

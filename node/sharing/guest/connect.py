@@ -107,10 +107,10 @@ class _Guest:
             self.observer.on_wait("Connecting to the link.")
             connector = LinkConnector(link, secrets.identity, partial(dialer.dial, link.onion, PORT, link.address))
             try:
-                async with connector.open() as (_, desktop):
-                    self.observer.on_code(desktop.code)
+                desktop = await connector.identify()
             except UnavailableError as error:
                 raise UnavailableError(f"{error}. {ADVICE}") from error
+            self.observer.on_code(desktop.code)
             result = ConnectResult(desktop.owner, desktop.session, desktop.code)
             return await self._stay(partial(LinkVisit, connector, desktop), result, None)
 

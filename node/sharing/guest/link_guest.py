@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Final, NoReturn, cast
 
 import trio
@@ -30,6 +30,10 @@ HANDSHAKE_S: Final = 60.0
 ADVICE: Final = "Check that it is still being shared, and that `share` has reported the link as reachable."
 
 
+class _BrokenHandshakeError(UnavailableError):
+    """The gateway was reached, but the circuit broke or went silent."""
+
+
 class LinkConnector:
     """Opens authenticated streams to the desktop behind a link. `dial` reaches its gateway on a new circuit."""
 
@@ -40,6 +44,14 @@ class LinkConnector:
         """How long a stream may be silent before it ends."""
         self._dial = dial
         self._handshake = GuestHandshake(link, identity)
+
+    async def identify(self) -> LinkedDesktop:
+        """Make the first handshake, on a second circuit if necessary: no viewer retries it. Raises as `open` does."""
+        with suppress(_BrokenHandshakeError):
+            async with self.open() as (_, desktop):
+                return desktop
+        async with self.open() as (_, desktop):
+            return desktop
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[WebSocketStream, LinkedDesktop]]:
@@ -58,7 +70,7 @@ class LinkConnector:
                     socket = WebSocketStream(connection)
                     desktop = await self._authenticate(socket)
             except (HandshakeError, BadMessageError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
-                raise UnavailableError("the desktop did not complete the link's handshake") from error
+                raise _BrokenHandshakeError("the desktop did not complete the link's handshake") from error
             nursery.start_soon(stream.ping_when_quiet, connection)
             async with socket:
                 yield socket, desktop

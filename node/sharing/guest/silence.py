@@ -37,7 +37,7 @@ class WatchedStream(PrefixedStream):
         raise trio.BrokenResourceError("the circuit is silent")
 
     async def ping_when_quiet(self, connection: WebSocketConnection) -> None:
-        """Make a gateway answer that has nothing to send, as during the consent dialog, until the connection closes."""
+        """Make a peer answer that has nothing to send, as during the consent dialog, until the connection closes."""
         with suppress(ConnectionClosed):
             while True:
                 await self._quiet.wait()

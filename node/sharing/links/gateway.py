@@ -30,10 +30,11 @@ from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_list import GuestState
 from node.sharing.connections.guests import GuestRefusedError, LinkGuest
 from node.sharing.guest.guest_files import FILES
+from node.sharing.guest.silence import SILENCE_S, WatchedStream
 from node.sharing.links.link_files import LinkFiles
 from node.sharing.links.link_handshake import OwnerHandshake
 from node.sharing.links.websocket_stream import WebSocketStream
-from node.sharing.protocol import GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, SharingMessageKind
+from node.sharing.protocol import DIALOG_S, GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, SharingMessageKind
 from node.sharing.viewer_file import send_viewer
 
 _CORS: Final = (
@@ -50,6 +51,8 @@ STRANGER_BYTES_MAX: Final = 32 << 10
 STRANGER_S: Final = 60.0
 """How long a connection may stay unauthenticated. It includes the download of the viewer."""
 GUEST_CONNECTIONS_MAX: Final = 8
+GUEST_SILENCE_S: Final = DIALOG_S + SILENCE_S
+"""How long a guest who answers no ping keeps a seat. It is long, because a page can only wait for its circuit."""
 
 
 class GatewayConnection(trio.abc.Stream):
@@ -193,10 +196,13 @@ class Gateway:
         return await http.answer(404, b"there is no such page\n")
 
     async def _serve_websocket(self, connection: GatewayConnection, stream: trio.abc.Stream) -> None:
+        watched = WatchedStream(stream, lambda: GUEST_SILENCE_S)
         with suppress(ConnectionClosed, HandshakeError, BadMessageError, UnicodeError):
             async with bare_nursery() as nursery:
-                request = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX + 1)
-                async with WebSocketStream(await request.accept()) as socket:
+                request = await wrap_server_stream(nursery, watched, max_message_size=GUEST_BYTES_MAX + 1)
+                accepted = await request.accept()
+                nursery.start_soon(watched.ping_when_quiet, accepted)
+                async with WebSocketStream(accepted) as socket:
                     try:
                         await self._admit(connection, socket)
                     except GuestRefusedError as error:
