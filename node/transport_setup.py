@@ -50,6 +50,7 @@ from node.tor.interface import (
     Tor,
     TorLimits,
     TorOutdatedError,
+    is_nearby,
     is_private,
 )
 from node.tor.onion import SUFFIX, BadOnionError, onion_of, parse_onion
@@ -131,7 +132,7 @@ async def _open_node_tor(
 
 def tor_limits(config: Config, torrc: str) -> TorLimits:
     """Return the timeouts and limits for the network that these torrc lines select."""
-    return replace(PRIVATE if is_private(torrc) else TorLimits(), allow_outdated=config.tor_allow_outdated)
+    return replace(PRIVATE if is_nearby(torrc) else TorLimits(), allow_outdated=config.tor_allow_outdated)
 
 
 def tor_mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | ExternalOnion:

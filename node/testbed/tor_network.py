@@ -33,6 +33,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -76,7 +77,6 @@ ClientRejectInternalAddresses 0
 ClientDNSRejectInternalAddresses 0
 ClientBootstrapConsensusAuthorityOnlyDownloadInitialDelay 0
 PathsNeededToBuildCircuits 0.67
-VanguardsLiteEnabled 0
 """
 _NODE: Final = """\
 DataDirectory "{folder}"
@@ -105,11 +105,7 @@ SocksPort 0
 ExitRelay 0
 ExitPolicy reject *:*
 ContactInfo none
-DoSCircuitCreationEnabled 0
-DoSConnectionEnabled 0
-DoSRefuseSingleHopClientRendezvous 0
 """
-# A client that has learnt circuit build times abandons a circuit after seconds, but a new client waits a minute.
 _AUTHORITY: Final = f"""\
 AuthoritativeDirectory 1
 V3AuthoritativeDirectory 1
@@ -131,11 +127,52 @@ TestingMinFastFlagThreshold 0
 TestingAuthDirTimeToLearnReachability 0
 MinUptimeHidServDirectoryV2 0
 AuthDirMaxServersPerAddr 0
-ConsensusParams cbtdisabled=1 cbtinitialtimeout=10000 vanguards-lite-enabled=0 {_PERIOD}
+ConsensusParams {{parameters}} {_PERIOD}
 """
 _CLIENT: Final = """\
 ClientOnly 1
 SocksPort unix:"{folder}/socks" IsolateSOCKSAuth ExtendedErrors OnionTrafficOnly
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class TorProfile:
+    """The settings in which one private network differs from another."""
+
+    relays: int
+    parameters: str
+    """The consensus parameters."""
+    torrc: str
+    """Lines for every tor that uses the network."""
+    node_torrc: str = ""
+    """Lines for the network's own nodes, in which {address} stands for the node's address."""
+
+
+FAST: Final = TorProfile(
+    relays=4,
+    parameters="cbtdisabled=1 cbtinitialtimeout=10000 vanguards-lite-enabled=0",
+    torrc="VanguardsLiteEnabled 0\n",
+)
+"""One guard, no vanguards and no rate limits. A circuit is abandoned after 10 s, where a new client waits a minute."""
+
+PUBLIC: Final = TorProfile(
+    relays=8,
+    parameters=(
+        "guard-n-primary-guards-to-use=2 guard-n-primary-dir-guards-to-use=2 cbttestfreq=10 "
+        "hs_service_max_rdv_failures=1 hsdir_spread_store=4 "
+        "DoSCircuitCreationEnabled=1 DoSCircuitCreationRate=2 DoSCircuitCreationBurst=60 "
+        "DoSCircuitCreationMinConnections=2 DoSConnectionEnabled=1 DoSConnectionMaxConcurrentCount=50 "
+        "DoSRefuseSingleHopClientRendezvous=1 "
+        "circ_max_cell_queue_size=1250 circ_max_cell_queue_size_out=1000 dos_num_circ_max_outq=5"
+    ),
+    torrc="LearnCircuitBuildTimeout 1\n",
+)
+"""The public network's guards, timeouts and rate limits. Vanguards-lite is tor's default.
+
+A descriptor is stored on eight relays. The torrc line repeats tor's default, and makes Lucid keep its own timeouts for
+the public network. Clients on loopback share one address, and so one rate limit, unless a proxy separates them.
+
+Source: a third party's excerpt of the consensus of 2026-01-17.
 """
 
 
@@ -172,12 +209,13 @@ class TorNode:
 class TorNetwork:
     """A running private network, created by `tor_network`."""
 
-    def __init__(self, folder: Path, relays: int, children: AsyncExitStack, lead_s: float) -> None:
+    def __init__(self, folder: Path, relays: int, children: AsyncExitStack, lead_s: float, profile: TorProfile) -> None:
         path = folder / "addresses"
         if not path.exists():
             path.write_text(f"127.{random.randint(1, 254)}.{random.randint(0, 255)}")  # noqa: S311 - no secret
         self._prefix = path.read_text()
         self._folder = folder
+        self._profile = profile
         self._children = children
         self.lead_s = lead_s
         self._clients: dict[int, TorNode] = {}
@@ -192,7 +230,7 @@ class TorNetwork:
         """The torrc lines that make any tor a client of this network."""
         a = self.authority
         where = f"orport={OR_PORT} no-v2 v3ident={self._identity} {a.address}:{DIR_PORT} {a.fingerprint}"
-        return f"{_NETWORK}DirAuthority {a.name} {where}\n"
+        return f"{_NETWORK}{self._profile.torrc}DirAuthority {a.name} {where}\n"
 
     async def client(self, number: int) -> TorNode:
         """Return client `number` (0 to 99), starting and bootstrapping it on first use."""
@@ -224,7 +262,7 @@ class TorNetwork:
         await self._make_keys()
         offset = math.ceil(time.time() + self.lead_s) % _INTERVAL_S
         guards = ",".join(relay.fingerprint for relay in self.relays)
-        authority = _AUTHORITY.replace("{offset}", str(offset)).replace("{guards}", guards)
+        authority = _AUTHORITY.format(offset=offset, guards=guards, parameters=self._profile.parameters)
         self._write(self.authority, _RELAY + authority)
         for relay in self.relays:
             self._write(relay, _RELAY)
@@ -247,7 +285,8 @@ class TorNetwork:
         return TorNode(folder, f"{self._prefix}.{host}")
 
     def _write(self, node: TorNode, torrc: str) -> None:
-        own_lines = (_NODE + torrc).format(name=node.name, folder=node.folder, address=node.address, owner=os.getpid())
+        template = _NODE + self._profile.node_torrc + torrc
+        own_lines = template.format(name=node.name, folder=node.folder, address=node.address, owner=os.getpid())
         (node.folder / "torrc").write_text(self.torrc + own_lines)
 
     async def _spawn(self, node: TorNode) -> None:
@@ -320,12 +359,14 @@ class TorNetwork:
 
 
 @asynccontextmanager
-async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) -> AsyncIterator[TorNetwork]:
+async def tor_network(
+    folder: Path, *, relays: int | None = None, lead_s: float = LEAD_S, profile: TorProfile = FAST
+) -> AsyncIterator[TorNetwork]:
     """Run a private network in `folder`, creating the directory if necessary. Raises NoTorNetworkError.
 
     Four relays are the minimum for onion services to be found reliably, and all four are then needed. Eight tolerate
     the loss of one. A network uses 0.13 GB of memory and a second or two of CPU time. The loopback interface must be
-    up.
+    up. `relays` overrides the number in `profile`.
     """
     for program, package in (("tor", "tor"), ("tor-gencert", "tor"), ("setpriv", "util-linux")):
         if shutil.which(program) is None:
@@ -338,7 +379,7 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
         _reset_state(folder)
     for attempt in range(_ATTEMPTS):
         async with AsyncExitStack() as children:
-            net = TorNetwork(folder, relays, children, lead_s + attempt * _LEAD_MORE_S)
+            net = TorNetwork(folder, relays or profile.relays, children, lead_s + attempt * _LEAD_MORE_S, profile)
             if await _try_start(net):
                 yield net
                 return

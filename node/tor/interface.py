@@ -21,6 +21,7 @@ import trio
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
 from node.tor.onion import Onion
+from node.tor.socks import DIAL_S
 
 VERSION_PUBLIC: Final = (0, 4, 9, 11)
 VERSION_PRIVATE: Final = (0, 4, 8)
@@ -161,7 +162,7 @@ class TorLimits:
     """Timeouts and limits. The defaults suit the public network, and a private one can use shorter timeouts."""
 
     allow_outdated: bool = False
-    dial_s: float = 120.0  # tor's own SocksTimeout
+    dial_s: float = DIAL_S
     slow_s: float = 10.0  # a slower dial is raced by another attempt, which is replaced at doubling intervals
     uploads: int = 4  # minimum descriptor uploads, with none outstanding; after only one, a third of first dials failed
     settle_s: float = 10.0  # how long to wait for further uploads after the first
@@ -189,6 +190,14 @@ class TorOutdatedError(LucidError):
 def is_private(torrc: str) -> bool:
     """Return whether these torrc lines select a private network. Bridges still lead to the public one."""
     return re.search(r"(?im)^[ \t]*[+/]?(?:Alternate)?DirAuthority[ \t]+\S", torrc) is not None
+
+
+def is_nearby(torrc: str) -> bool:
+    """Return whether these torrc lines select a private network that is fast enough for short timeouts.
+
+    One with distant relays says so with an explicit `LearnCircuitBuildTimeout 1`.
+    """
+    return is_private(torrc) and re.search(r"(?im)^[ \t]*LearnCircuitBuildTimeout[ \t]+1\b", torrc) is None
 
 
 def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None:
