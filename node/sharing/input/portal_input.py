@@ -219,6 +219,12 @@ class PortalInputInjector(InputInjector):
         width, height = stream.size or pixels
         per_x, per_y = width / pixels[0], height / pixels[1]
         jump = partial(self._notify, "NotifyPointerMotionAbsolute", "udd", stream.node)
+        origin = self._portal.pointer_origin
+        if origin and origin.node != stream.node:
+            if start is not None and start.stream == stream:
+                return self._notify("NotifyPointerMotion", "dd", (x - start.x) * per_x, (y - start.y) * per_y)
+            left, top = stream.position or (0, 0)
+            return self._reach_from(origin, left + x * per_x, top + y * per_y)
         if not self._is_gnome:
             return jump(x * per_x, y * per_y)
         # Mutter takes the stream's pixels, but the portal refuses those beyond the logical size of a scaled monitor.
@@ -230,6 +236,15 @@ class PortalInputInjector(InputInjector):
             start = near
         return start == target or self._notify(
             "NotifyPointerMotion", "dd", (x - start.x) * per_x, (y - start.y) * per_y
+        )
+
+    def _reach_from(self, origin: PortalStream, x: float, y: float) -> bool:
+        """Move the pointer to a logical position by way of another monitor's centre, which is no active corner."""
+        if (rect := origin.logical) is None:
+            return False
+        right, down = (float(length // 2) for length in rect.size)
+        return self._notify("NotifyPointerMotionAbsolute", "udd", origin.node, right, down) and self._notify(
+            "NotifyPointerMotion", "dd", x - rect.left - right, y - rect.top - down
         )
 
     def _is_on_target(self) -> bool:

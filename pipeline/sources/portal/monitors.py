@@ -98,6 +98,8 @@ class MonitorChoice:
         """The identity and the name of the monitor that `--monitor` meant at the start."""
         self._places: Connectors = {}
         """Where the monitors of the desktop's latest session were when it started."""
+        self.last_stream: PortalStream | None = None
+        """The stream that the desktop listed last in that session, whether or not it was chosen."""
 
     async def offer(self, pick: Callable[[], Awaitable[Sequence[PortalStream]]]) -> None:
         """Call `pick` if the desktop will not ask for monitors, and no earlier choice applies. Raises PortalError."""
@@ -120,7 +122,9 @@ class MonitorChoice:
         if self._gets_all and len(streams) == len(connectors) == 1:
             (rect,) = connectors.values()
             streams = [replace(streams[0], position=rect[:2], size=rect.size)]
+        last = streams[-1].node
         streams = await identify(streams, connectors)
+        self.last_stream = next(stream for stream in streams if stream.node == last)
         self._places = {stream.name: connectors[stream.name] for stream in streams if stream.name}
         if self._is_plasma and not self._gets_all:
             identities = {_identity(stream, connectors) for stream in streams}
@@ -139,6 +143,16 @@ class MonitorChoice:
         """Return whether a monitor of the desktop's latest session has since been moved, resized or switched off."""
         now = await self._options.connectors() if self._places else {}
         return bool(now) and any(now.get(name) != rect for name, rect in self._places.items())
+
+    async def are_all_off(self) -> bool:
+        """Return whether every monitor of the desktop's latest session has since been switched off."""
+        now = await self._options.connectors() if self._places else {}
+        return bool(now) and self._places.keys().isdisjoint(now)
+
+    async def find_missing(self) -> str:
+        """Return the name of the monitor that `--monitor` meant if it is switched off, or else an empty string."""
+        now = await self._options.connectors() if self._only_name else {}
+        return self._only_name if now and self._only_name not in now else ""
 
     def _narrow(
         self, streams: Sequence[PortalStream], connectors: Connectors, *, is_restored: bool

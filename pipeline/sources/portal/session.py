@@ -6,6 +6,8 @@
 | the owner presses the stop button | closes its session; the token still works | ends for good |
 | a monitor is rotated or resized | stops the stream, but still accepts input | a gap and a new session |
 | the same without input, or on GNOME 43 | closes its session | a gap and a new session |
+| a monitor is moved or scaled on Plasma | nothing | notices it by polling; a gap and a new session |
+| the last streamed monitor is unplugged | Plasma closes its session | a gap and a new session |
 | the portal or its back end crashes | nothing | a gap and a new session |
 
 A desktop's session ends with its D-Bus connection, so the recorder holds it, and not the screen process.
@@ -32,6 +34,8 @@ RESTORE_S: Final = 3.0
 """After this long, a remembered consent has probably not been accepted, and the dialog is shown."""
 SETTLE_S: Final = 1.5
 """How long the cause of an interruption may take to show. GNOME reports a lock only after its animation."""
+POLL_S: Final = 1.0
+"""How often the monitors are listed while the portal would not report their change."""
 RESTARTS: Final = 3
 """Consecutive failed attempts to start a new session after which the recording ends."""
 
@@ -97,7 +101,7 @@ class PortalSession:
         self._trouble = ""
         self._has_crashed = self._is_locked = self._has_pictures = self._is_asking = False
         self._is_paused = self._is_released = False
-        self._previous_token = ""
+        self._previous_token: str | None = None
         """The consent that applies again if the owner cancels the dialog of `ask_again`."""
         self._changed = trio.Event()
 
@@ -114,6 +118,15 @@ class PortalSession:
     def is_live(self) -> bool:
         """Whether the desktop's current picture is being recorded. Input must be sent only then."""
         return self._has_pictures and not self.interruption
+
+    @property
+    def pointer_origin(self) -> PortalStream | None:
+        """The only stream in which the pointer can be placed reliably, or None if that works in all of them.
+
+        Before 5.27.8, Plasma applies every position to its last stream. Only the major version can be told.
+        """
+        is_plasma_5 = self.abilities.is_plasma and self.abilities.remote_desktop == 1
+        return self._choice.last_stream if is_plasma_5 else None
 
     @property
     def changed(self) -> trio.Event:
@@ -190,7 +203,7 @@ class PortalSession:
                 if self._options.is_shared:
                     nursery.start_soon(dialog.inhibit_idle, self.bus, "The desktop is shared")
                 while not self.ended.is_set():
-                    await self._wait_until(lambda: bool(self._trouble))
+                    await self._wait_for_trouble()
                     await self._recover()
                 nursery.cancel_scope.cancel()
 
@@ -248,7 +261,7 @@ class PortalSession:
             finally:
                 self._is_asking = False
             nursery.cancel_scope.cancel()
-        self._previous_token = ""
+        self._previous_token = None
         # A remembered refusal of input would be restored forever, without a dialog in which to change it.
         self._keep_token(grant.token, is_stored=bool(grant.devices) or not self._with_input)
         return grant
@@ -299,11 +312,26 @@ class PortalSession:
         finally:
             await dialog.close_session(self.bus, grant.handle)
 
+    async def _wait_for_trouble(self) -> None:
+        """Wait for an interruption. Plasma goes on streaming a moved monitor, which would misplace zones and clicks."""
+        while not self._trouble:
+            with trio.move_on_after(POLL_S if self.abilities.is_plasma else float("inf")):
+                await self._wait_until(lambda: bool(self._trouble))
+            if not self._trouble and await self._choice.has_moved():
+                self.interrupt(MOVED)
+
+    async def _monitors_explain_closing(self) -> bool:
+        """Return whether the monitors have changed in a way that makes this desktop close its session."""
+        if self.abilities.is_plasma:
+            return await self._choice.are_all_off()
+        return not (self._with_input and self._token) and await self._choice.has_moved()
+
     async def _recover(self) -> None:
         """Find out why the desktop's session was interrupted, and start a new one unless the owner ended it."""
         # Look at once, so that a change after the stop button is not taken for the cause.
-        may_close = not self.abilities.is_plasma and not (self._with_input and self._token)
-        has_moved = may_close and await self._choice.has_moved()
+        has_moved = await self._monitors_explain_closing()
+        if has_moved and self._trouble not in {LOCKED, RELEASED, CRASHED}:
+            self._trouble = MOVED  # the gap must not blame the stop button
         # The stop button also stops the stream, and that can be noticed before the session is reported closed.
         with trio.move_on_after(SETTLE_S):
             await self._wait_until(lambda: self._is_locked or self._trouble == RELEASED)
@@ -317,14 +345,12 @@ class PortalSession:
         self._announce()
         failures = 0
         while True:
-            await self._wait_until(lambda: not self._is_locked and not self._is_paused)
+            await self._wait_until_startable()
             try:
                 await consent.register(self.bus, None)  # a portal that was restarted has forgotten us
                 await self._start()
             except* dialog.DeclinedError:
-                self._token, self._previous_token = self._previous_token, ""
-                if not self._token:
-                    self._end("the desktop's dialog was cancelled", has_failed=False)
+                self._on_declined()
             except* PortalError as problems:
                 failures += not await self._ask_locked()
                 if failures == RESTARTS:
@@ -334,6 +360,33 @@ class PortalSession:
             if self.ended.is_set():
                 return
             await trio.sleep(SETTLE_S)
+
+    async def _wait_until_startable(self) -> None:
+        """Wait for the end of a lock or a pause, and for the monitor of `--monitor`, which no dialog can replace."""
+        while True:
+            name = await self._choice.find_missing()
+            if self._is_locked or self._is_paused:
+                await self._changed.wait()
+                continue
+            if not name:
+                return
+            if self._trouble != (reason := f"the monitor {name} is switched off or unplugged"):
+                self._trouble = reason
+                self._announce()
+                self._options.notify(f"{reason}: connect it to continue, or start again with another --monitor")
+            await trio.sleep(POLL_S)
+
+    def _on_declined(self) -> None:
+        """End the session, unless the cancelled dialog only asked to extend an earlier consent."""
+        previous, self._previous_token = self._previous_token, None
+        self._token = previous or ""
+        if previous is None:
+            self._end("the desktop's dialog was cancelled", has_failed=False)
+        elif not previous:
+            self._options.notify(
+                "the desktop cannot restore your earlier consent, and asks once more: choose Share to continue, or "
+                "Cancel to end the session"
+            )
 
     async def _ask_locked(self) -> bool:
         for service in _SCREEN_SAVERS:
@@ -356,7 +409,8 @@ class PortalSession:
         if (signal.interface, signal.member) == (f"{dialog.PREFIX}Session", "Closed"):
             self._closed_handle = signal.path
             if signal.path == self._handle:
-                self._trouble = CRASHED if self._has_crashed else LOCKED if self._is_locked else STOPPED
+                reason = MOVED if self._trouble == MOVED else STOPPED
+                self._trouble = CRASHED if self._has_crashed else LOCKED if self._is_locked else reason
                 self.note_pictures(None)
         elif signal.interface in _SCREEN_SAVERS and signal.member == "ActiveChanged":
             self._set_locked(is_locked=bool(signal.body[0]))
