@@ -68,6 +68,7 @@ _CIRCUITS: Final = 40
 _STEP_S: Final = 0.1
 """Polling interval for a starting tor. There is no notification when its socket appears."""
 _STAGE_S: Final = 120.0
+_UNKNOWN_RELAY: Final = 552
 
 _NETWORK: Final = """\
 DirAllowPrivateAddresses 1
@@ -355,7 +356,8 @@ class TorNetwork:
         async with _connect_when_ready(self.authority) as control:
             for turn in range(_CIRCUITS * len(names)):
                 first = turn % len(names)
-                await control.begin_circuit([*names[first:], *names[:first]][:3])
+                with _stage("the authority did not get every relay's descriptor", self.authority):
+                    await _begin_circuit_when_known(control, [*names[first:], *names[:first]][:3])
 
 
 @asynccontextmanager
@@ -388,6 +390,19 @@ async def tor_network(
         f"a relay of the private Tor network missed the directory authority's first vote {_ATTEMPTS} times because "
         "the machine is too busy: try again later"
     )
+
+
+async def _begin_circuit_when_known(control: TorControl, relays: Sequence[str]) -> None:
+    """Start a circuit. A restarted authority has its consensus at once, but may still lack a relay's descriptor."""
+    while True:
+        try:
+            await control.begin_circuit(relays)
+        except TorCommandError as error:
+            if error.code != _UNKNOWN_RELAY:
+                raise
+            await trio.sleep(_STEP_S)
+        else:
+            return
 
 
 async def _try_start(net: TorNetwork) -> bool:
