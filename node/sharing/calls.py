@@ -100,7 +100,7 @@ class DeskArguments(TypedDict):
     once: NotRequired[Annotated[bool, "For `allow`: grant the rights for one use."]]
     watch: NotRequired[Annotated[bool, "For `invite`: make the invitation view-only."]]
     level: NotRequired[Annotated[str, "For `admit`: `watch`, `control` or `full` (default: the session's rights)."]]
-    node: NotRequired[Annotated[str, "The guest's ID or ID prefix. For `admit` and `refuse`, default: whoever waits."]]
+    node: NotRequired[Annotated[str, "The guest's ID or prefix (default for `admit` and `refuse`: the waiting one)."]]
     only: NotRequired[Annotated[bool, "For `allow` and `deny`: change the rights of the guest `node` alone."]]
     days: NotRequired[Annotated[int, "For `again`: how long the guest may reconnect."]]
     text: NotRequired[Annotated[str, "For `say`: the chat message."]]

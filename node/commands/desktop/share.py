@@ -125,7 +125,7 @@ def define_share(parser: CommandParser) -> None:
     parser.add_argument(
         "--admit",
         choices=ADMISSIONS,
-        help="ask: each guest waits until you admit them; auto: whoever has the link gets in "
+        help="ask: each guest waits until you admit them; auto: anyone with the link gets in "
         "(default: ask at a terminal, unless you give --allow, --json or --detach)",
     )
     parser.add_argument(
