@@ -1,0 +1,85 @@
+"""Finding the physical disks behind a path, to tell whether one failure would lose two directories."""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+_ROOT: Final = Path("/")
+
+
+def is_same_disk(first: Path, second: Path, system: Path = _ROOT) -> bool:
+    """Return whether two paths share a physical disk, as far as the kernel shows. A missing path shares none.
+
+    `system` is the directory that contains /sys, /proc and /dev.
+    """
+    return not _Storage(system).of_path(first).isdisjoint(_Storage(system).of_path(second))
+
+
+class _Storage:
+    """A search for everything that a path is stored on: file systems, volumes and disks."""
+
+    def __init__(self, system: Path) -> None:
+        self._system = system
+        self._found = set[str]()
+
+    def of_path(self, path: Path) -> set[str]:
+        with suppress(OSError):
+            device = path.stat().st_dev
+            number = f"{os.major(device)}:{os.minor(device)}"
+            if self._is_new(number):
+                block = self._system / "sys/dev/block" / number
+                if block.exists():
+                    self._add_block_device(block)
+                else:
+                    self._add_mount(path.resolve())
+        return self._found
+
+    def _is_new(self, name: str) -> bool:
+        is_new = name not in self._found
+        self._found.add(name)
+        return is_new
+
+    def _add_block_device(self, link: Path) -> None:
+        device = link.resolve()
+        if not self._is_new(str(device)):
+            return
+        if (device / "partition").exists():
+            self._add_block_device(device.parent)
+        for lower in device.glob("slaves/*"):  # LVM, LUKS and RAID
+            self._add_block_device(lower)
+        with suppress(OSError):
+            self.of_path(Path(os.fsdecode((device / "loop/backing_file").read_bytes()).removesuffix("\n")))
+
+    def _add_mount(self, path: Path) -> None:
+        """Follow a file system whose device number is not that of a disk, such as a btrfs subvolume."""
+        kind, source, options = self._mount_of(path)
+        if kind == "zfs":
+            self._found.add(f"zfs:{source.partition('/')[0]}")
+        elif kind == "overlay":
+            if upper := re.search(r"(?:^|,)upperdir=([^,]+)", options):
+                self.of_path(Path(upper[1]))
+        elif source.startswith("/dev/"):
+            name = (self._system / source.removeprefix("/")).resolve().name
+            self._add_block_device(self._system / "sys/class/block" / name)
+            for member in self._system.glob(f"sys/fs/btrfs/*/devices/{name}"):
+                for device in member.parent.iterdir():
+                    self._add_block_device(device)
+        elif source.startswith("/") and not source.startswith("//"):  # stacked on a directory, like eCryptfs
+            self.of_path(Path(source))
+
+    def _mount_of(self, path: Path) -> tuple[str, str, str]:
+        """Return the type, source and options of the mount that contains a path."""
+        depth = 0
+        mount = "", "", ""
+        for line in (self._system / "proc/self/mounts").read_bytes().splitlines():
+            source, point, kind, options = (_unescape(field) for field in line.split(b" ")[:4])
+            if path.is_relative_to(point) and len(point) >= depth:
+                depth = len(point)
+                mount = kind, source, options
+        return mount
+
+
+def _unescape(field: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), field))

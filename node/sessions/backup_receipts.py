@@ -1,0 +1,105 @@
+"""Backup receipts: the local record of which sessions each backup destination holds. Reading them needs no keys.
+
+Each destination has one file in `receipts/` under the backup state directory: a SHA-256 checksum of the rest, a line
+of JSON, and the session IDs, first those that are complete and then the others. A damaged receipt counts as absent.
+Writers hold the data directory's backup lock.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import Millis, SessionId
+from pipeline import durable
+
+DIRECTORY: Final = "receipts"
+_VERSION: Final = 1
+_ID_BYTES: Final = 16
+_CHECKSUM_BYTES: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class BackupReceipt:
+    """The sessions at one destination."""
+
+    title: str
+    """The destination's title, which identifies it."""
+    made: Millis
+    """The time of its newest snapshot."""
+    append_only: bool = False
+    same_disk: bool = False
+    """Whether it shares a physical disk with the data directory (node/home/disks)."""
+    with_recordings: bool = True
+    """Whether the newest backup was set to include the recordings."""
+    complete: frozenset[SessionId] = frozenset()
+    """The sessions whose manifest, other records and chunks are all known to be there."""
+    present: frozenset[SessionId] = frozenset()
+    """The sessions of which any content may still be there. In a loaded receipt, this includes `complete`."""
+
+
+def save_receipt(state: Path, receipt: BackupReceipt) -> None:
+    """Replace a destination's receipt. If the disk is full, the outdated one is removed: it may promise too much."""
+    flags = [receipt.append_only, receipt.same_disk, receipt.with_recordings]
+    header = json.dumps([_VERSION, receipt.title, receipt.made, *flags, len(receipt.complete)])
+    body = b"".join([header.encode(), b"\n", *sorted(receipt.complete), *sorted(receipt.present - receipt.complete)])
+    try:
+        state.mkdir(mode=0o700, exist_ok=True)
+        (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+        durable.replace(_file(state, receipt.title), hashlib.sha256(body).digest() + body)
+    except OSError:
+        stored = load_receipt(state, receipt.title)
+        if stored is not None and not stored.complete <= receipt.complete:
+            remove_receipt(state, receipt.title)
+
+
+def load_receipt(state: Path, title: str) -> BackupReceipt | None:
+    """Return a destination's receipt, if it has one."""
+    return _read(_file(state, title))
+
+
+def load_receipts(state: Path) -> list[BackupReceipt]:
+    """Return the receipts of all destinations, newest first."""
+    receipts = filter(None, map(_read, (state / DIRECTORY).glob("*.receipt")))
+    return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.title))
+
+
+def withdraw_sessions(state: Path, title: str, sessions: Iterable[SessionId], *, erased: bool = False) -> None:
+    """Record that sessions cannot be restored from a destination, and with `erased` that their content is gone."""
+    if (receipt := load_receipt(state, title)) is not None:
+        withdrawn = frozenset(sessions)
+        present = receipt.present - withdrawn if erased else receipt.present
+        save_receipt(state, replace(receipt, complete=receipt.complete - withdrawn, present=present))
+
+
+def remove_receipt(state: Path, title: str) -> None:
+    """Record that a destination holds nothing."""
+    with suppress(OSError):
+        _file(state, title).unlink()
+
+
+def _file(state: Path, title: str) -> Path:
+    name = hashlib.sha256(title.encode(errors="surrogateescape")).hexdigest()[:32]
+    return state / DIRECTORY / f"{name}.receipt"
+
+
+def _read(path: Path) -> BackupReceipt | None:
+    try:
+        data = path.read_bytes()
+    except OSError:
+        return None
+    body = data[_CHECKSUM_BYTES:]
+    if hashlib.sha256(body).digest() != data[:_CHECKSUM_BYTES]:
+        return None
+    header, _, packed = body.partition(b"\n")
+    match json.loads(header):
+        case [1, str(title), int(made), bool(append_only), bool(same_disk), bool(with_recordings), int(count)]:
+            sessions = [SessionId(packed[at : at + _ID_BYTES]) for at in range(0, len(packed), _ID_BYTES)]
+            complete = frozenset(sessions[:count])
+            present = complete.union(sessions[count:])
+            return BackupReceipt(title, Millis(made), append_only, same_disk, with_recordings, complete, present)
+        case _:
+            return None
