@@ -18,7 +18,7 @@ from pipeline import durable
 
 DIRECTORY: Final = "receipts"
 _VERSION: Final = 1
-_ID_BYTES: Final = 16
+_ID_BYTES: Final = 32
 _CHECKSUM_BYTES: Final = 32
 
 
