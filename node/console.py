@@ -11,7 +11,7 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, TextIO
@@ -36,6 +36,7 @@ class Console:
     """The most recent result, whether or not it was printed."""
     typed_reason: str | None = field(default=None, init=False, repr=False)
     """The answer to `ask_reason`, for the administrative log."""
+    logged_sessions: list[str] = field(default_factory=list, init=False, repr=False)
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
 
     @contextmanager
@@ -85,6 +86,10 @@ class Console:
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
             text = json.dumps(data, default=_json_default, ensure_ascii=not is_whole)
             self._print(_CONTROLS.sub(lambda control: f"\\u{ord(control[0]):04x}", text))
+
+    def log_sessions(self, sessions: Iterable[bytes | str]) -> None:
+        """Name sessions that the command affects in its final entry in the administrative log."""
+        self.logged_sessions += [session.hex() if isinstance(session, bytes) else session for session in sessions]
 
     def _print(self, text: str) -> None:
         try:

@@ -37,7 +37,7 @@ REWARDS: Final = DaemonCall(
     RewardsArguments,
     RewardPage,
     "List the LUCID minted to this node's accounts, one page at a time.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 
@@ -94,7 +94,7 @@ SEND_COINS: Final = DaemonCall(
     SendCoinsArguments,
     SendCoinsResult,
     "Send coins or LUCID, and wait until the transfer is in a block.",
-    http=HttpRoute("POST", "pay"),
+    http=HttpRoute("POST", "pay", log_as="send coins"),
 )
 
 
@@ -126,5 +126,5 @@ COLLECT: Final = DaemonCall(
     CollectArguments,
     CollectResult,
     "Sweep the balances of former accounts to the current account.",
-    http=HttpRoute("POST", "pay"),
+    http=HttpRoute("POST", "pay", log_as="collect"),
 )

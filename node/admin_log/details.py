@@ -14,14 +14,14 @@ TEXTS: Final = frozenset(
         *("name", "role", "scope", "scopes"),
         *("right", "rights", "allow", "node", "nodes", "days"),
         *("amount", "percent", "month", "batch", "proposal", "support", "level"),
-        *("what", "choice", "version", "area"),
+        *("what", "choice", "version", "area", "snapshot", "before"),
     }
 )
 FLAGS: Final = frozenset(
     {
         *("playable", "chunks", "with_chunks", "page", "in_page", "unknown"),
         *("link", "fresh", "once", "watch", "only", "detach", "no_sandbox"),
-        *("account", "lucid", "pause", "end", "force", "dry_run", "look", "withdraw"),
+        *("account", "lucid", "pause", "end", "force", "dry_run", "look", "withdraw", "init", "all"),
     }
 )
 """Arguments of which only the presence is logged."""

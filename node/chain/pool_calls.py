@@ -65,7 +65,7 @@ POOLS: Final = DaemonCall(
     NoFields,
     PoolOverview,
     "Show this node's pool and the registered pools.",
-    http=HttpRoute("GET", "read:sessions"),
+    http=HttpRoute("GET", "read:sessions", log_as=None),
 )
 CREATE_POOL: Final = DaemonCall("create_pool", CreatePoolArguments, JoinedPool, "Create a pool and join it.")
 JOIN_POOL: Final = DaemonCall("join_pool", JoinPoolArguments, JoinedPool, "Accept a pool's terms.")

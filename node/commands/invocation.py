@@ -26,7 +26,7 @@ class Invocation:
         args = self._args
         if getattr(args, "from_network", False):
             portability.require_linux("--from-network")
-        is_logged = portability.IS_LINUX and logged.is_logged(args.command_name)
+        is_logged = portability.IS_LINUX and args.declared.action(args) is not None
         args.actor = logged.local_actor() if is_logged else ""  # before root becomes the owner
         if portability.IS_LINUX and os.geteuid() == 0 and not args.keeps_root:
             _work_as_owner(home, console)

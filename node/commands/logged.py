@@ -1,8 +1,7 @@
 """Writes each command to the administrative log, when it starts and when it ends.
 
-A command is logged unless it is listed here, so a new one is covered by default. It runs even if the log cannot be
-written: its user has access to the files anyway, and must be able to record, to free a full disk, and to rescue data
-from a read-only one.
+Each command declares its entry with `logged` or `not_logged`. It runs even if the log cannot be written: its user has
+access to the files anyway, and must be able to record, to free a full disk, and to rescue data from a read-only one.
 """
 
 import argparse
@@ -24,30 +23,7 @@ if TYPE_CHECKING:
     from node.admin_log.entries import AdminEvent
     from node.sharing.host.host_commands import HostCommand
 
-READ_ONLY: Final = frozenset(
-    {
-        *("sessions", "verify", "status", "doctor", "scrub", "report", "metrics", "log", "log export"),
-        *("policy check", "keys show", "keys client-auth", "pair devices", "store status", "service status"),
-        *("network show", "network members", "checkpoint show", "onion", "alerts", "alerts rules", "update status"),
-        *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
-        *("treasury routers", "treasury read"),
-        *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
-        *("shares", "shares list"),
-        "payout requests",
-        "treasury statement",
-    }
-)
-"""The commands that change nothing and reveal no recorded content."""
-ROUTINE: Final = frozenset({"backup", "update run"})
-"""Commands for timers, which keep their own history. An entry for `backup` would also outdate each snapshot at once."""
-WITHOUT_HOME: Final = frozenset({"install-tor", "completion", "image", "release", "devnet", "sandbox"})
-"""The commands that, with all their subcommands, do not act on a data directory."""
 _NO_LOGIN_USER: Final = 2**32 - 1
-
-
-def is_logged(command: str) -> bool:
-    """Return whether a command, such as `web token add`, is written to the log."""
-    return command not in READ_ONLY | ROUTINE and command.partition(" ")[0] not in WITHOUT_HOME
 
 
 def local_actor() -> str:
@@ -67,8 +43,8 @@ def run_logged(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Run a command between its two entries, and return its exit code."""
     from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEvent
 
-    action = "release" if args.command_name == "hold" and args.release else args.command_name
-    logged_home = Home(Path(args.folder).absolute()) if action == "backup restore" else home
+    action, directory = args.declared.action(args), args.declared.directory(args)
+    logged_home = home if directory is None else Home(Path(directory).absolute())
     writer = _CommandLog(logged_home, console)
     take_identity(logged_home.admin_log)  # an earlier command of this process may have left one
     started = writer.append(AdminEvent(args.actor, "command", action, STARTED, loggable(vars(args))))
@@ -82,6 +58,8 @@ def run_logged(args: argparse.Namespace, home: Home, console: Console) -> int:
         # The command may have asked for a reason, and its result has the full ID of its session.
         details = loggable(vars(args))
         details |= loggable({"session": console.last_result.get("session"), "reason": console.typed_reason})
+        if console.logged_sessions:
+            details["session"] = " ".join(dict.fromkeys(console.logged_sessions))  # never shortened
         if code:
             details["exit_code"] = str(code)
         outcome = SUCCEEDED if code == DONE else REFUSED if code == NO else FAILED

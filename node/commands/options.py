@@ -18,10 +18,34 @@ from node.home.data_directory import Home
 
 CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 """The function that runs a command and returns its exit code."""
+_FromArguments = Callable[[argparse.Namespace], str | None]
 GLOBAL_OPTIONS: Final = "global options"
 SESSION_HELP: Final = "a session ID, a unique prefix of one, or `last` for the newest session"
 _TERM_COLUMNS: Final = 26
 _PAGE_COLUMNS: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class DeclaredHandler:
+    """The function that runs a command, with what the command writes to the administrative log. See `logged`."""
+
+    run: CommandHandler
+    action: _FromArguments
+    directory: _FromArguments
+
+
+def logged(
+    run: CommandHandler,
+    action: _FromArguments = lambda args: args.command_name,
+    directory: _FromArguments = lambda _args: None,
+) -> DeclaredHandler:
+    """Declare a logged command. `action` names its entry, if any, and `directory` the data directory if not --home."""
+    return DeclaredHandler(run, action, directory)
+
+
+def not_logged(run: CommandHandler) -> DeclaredHandler:
+    """Declare a command that only shows the node's state, keeps its own history, or uses no data directory."""
+    return logged(run, action=lambda _args: None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +90,7 @@ class CommandParser(argparse.ArgumentParser):
         self._definition: Callable[[CommandParser], None] | None = None
         self._command_action: argparse._SubParsersAction[CommandParser] | None = None
 
-    def describe(self, handler: CommandHandler | None, *details: str, examples: Sequence[str] = ()) -> None:
+    def describe(self, handler: DeclaredHandler | None, *details: str, examples: Sequence[str] = ()) -> None:
         """Set the function that runs this command, the paragraphs that follow its summary, and its examples.
 
         A command without a handler requires a subcommand.
@@ -74,7 +98,7 @@ class CommandParser(argparse.ArgumentParser):
         self.details = details
         self._examples = examples
         if handler is not None:
-            self.set_defaults(handler=handler, command_name=self.prog.partition(" ")[2])
+            self.set_defaults(handler=handler.run, declared=handler, command_name=self.prog.partition(" ")[2])
 
     def add_command(
         self,

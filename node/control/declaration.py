@@ -50,6 +50,10 @@ class HttpRoute:
 
     method: Literal["GET", "POST"]
     scope: Literal["read:sessions", "read:proofs", "operate", "pay"]
+    log_as: str | None
+    """The action in the administrative log. None is for a call that changes nothing and reveals no recorded content."""
+    verbs: tuple[str, ...] = ()
+    """The values of the argument `do`, each of which is an action of its own."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -149,7 +149,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
 
 
 STATUS: Final = DaemonCall(
-    "status", NoFields, DaemonStatus, "Report the node's status.", http=HttpRoute("GET", "read:sessions")
+    "status", NoFields, DaemonStatus, "Report the node's status.", http=HttpRoute("GET", "read:sessions", log_as=None)
 )
 
 

@@ -61,7 +61,7 @@ EXPLAIN: Final = DaemonCall(
     ExplainArguments,
     CreditBreakdown,
     "Explain a node's credits and weight.",
-    http=HttpRoute("GET", "read:sessions"),
+    http=HttpRoute("GET", "read:sessions", log_as=None),
 )
 
 
@@ -105,7 +105,11 @@ class MemberList(TypedDict):
 
 
 MEMBERS: Final = DaemonCall(
-    "members", NoFields, MemberList, "List the known nodes and the voters.", http=HttpRoute("GET", "read:sessions")
+    "members",
+    NoFields,
+    MemberList,
+    "List the known nodes and the voters.",
+    http=HttpRoute("GET", "read:sessions", log_as=None),
 )
 
 
@@ -221,5 +225,5 @@ LEAVE: Final = DaemonCall(
     LeaveArguments,
     LeaveResult,
     "Hand over the stored replicas in order to leave the network permanently.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="leave"),
 )

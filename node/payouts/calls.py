@@ -57,7 +57,7 @@ PAYROLL: Final = DaemonCall(
     PayrollArguments,
     PayrollResult,
     "Close a payout period and summarise its payroll.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 
@@ -111,7 +111,7 @@ PAYOUTS: Final = DaemonCall(
     NoFields,
     PayoutList,
     "List the payouts due to this node's accounts, and the payments received.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 
@@ -179,7 +179,7 @@ TRON_ACCOUNT: Final = DaemonCall(
     NoFields,
     TronAccountSummary,
     "Report the balances of this node's TRON account.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 TronOrderArguments = TypedDict(
@@ -228,7 +228,7 @@ TRON_ORDER: Final = DaemonCall(
     TronOrderArguments,
     TronOrderResult,
     "Withdraw USDT, or send or stake TRX, and wait until the transaction is final.",
-    http=HttpRoute("POST", "pay"),
+    http=HttpRoute("POST", "pay", log_as="tron order"),
 )
 
 
@@ -317,7 +317,7 @@ PAUSE_PAYOUTS: Final = DaemonCall(
     PausePayoutsArguments,
     PausePayoutsResult,
     "Pause or resume the payout routers.",
-    http=HttpRoute("POST", "pay"),
+    http=HttpRoute("POST", "pay", log_as="pause payouts"),
 )
 
 

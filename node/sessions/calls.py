@@ -102,7 +102,7 @@ ANCHORS: Final = DaemonCall(
     AnchorsArguments,
     AnchorList,
     "Report how far sessions are anchored on the chain.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 
@@ -150,7 +150,7 @@ CHAIN_SESSIONS: Final = DaemonCall(
     ChainSessionsArguments,
     ChainSessionList,
     "List the sessions that any node recently opened on the chain.",
-    http=HttpRoute("GET", "read:proofs"),
+    http=HttpRoute("GET", "read:proofs", log_as=None),
 )
 
 
@@ -225,7 +225,7 @@ LABEL: Final = DaemonCall(
     SessionTextArguments,
     AnnotationChange,
     "Set a session's label.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="label"),
     early=True,
 )
 
@@ -234,7 +234,7 @@ NOTE: Final = DaemonCall(
     SessionTextArguments,
     AnnotationChange,
     "Add a note to a session.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="note"),
     early=True,
 )
 
@@ -243,7 +243,7 @@ HOLD: Final = DaemonCall(
     HoldArguments,
     AnnotationChange,
     "Put a session on legal hold.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="hold"),
     early=True,
 )
 
@@ -252,7 +252,7 @@ RELEASE: Final = DaemonCall(
     ReleaseArguments,
     AnnotationChange,
     "Release a session's legal holds.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="release"),
     early=True,
 )
 
@@ -274,7 +274,7 @@ ANNOTATIONS: Final = DaemonCall(
     AnnotationsArguments,
     AnnotationList,
     "List the labels, notes and legal holds of sessions.",
-    http=HttpRoute("GET", "read:sessions"),
+    http=HttpRoute("GET", "read:sessions", log_as=None),
     early=True,
 )
 
@@ -344,7 +344,12 @@ class DeviceList(TypedDict):
 
 
 DEVICES: Final = DaemonCall(
-    "devices", NoFields, DeviceList, "List the owner's devices.", http=HttpRoute("GET", "operate"), early=True
+    "devices",
+    NoFields,
+    DeviceList,
+    "List the owner's devices.",
+    http=HttpRoute("GET", "operate", log_as=None),
+    early=True,
 )
 
 
@@ -399,7 +404,7 @@ RESTORE: Final = DaemonCall(
     RestoreArguments,
     RestoreResult,
     "Restore one session's chunks, or the records of all sessions, from the network.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="restore"),
 )
 
 
@@ -443,7 +448,7 @@ DELETION_PLAN: Final = DaemonCall(
     PlannedDeletions,
     "Preview the deletion of sessions.",
     details="Fails if any of the sessions cannot be deleted.",
-    http=HttpRoute("GET", "operate"),
+    http=HttpRoute("GET", "operate", log_as=None),
 )
 
 
@@ -462,7 +467,7 @@ class DeleteResult(TypedDict):
 
 
 DELETE: Final = DaemonCall(
-    "delete", DeleteArguments, DeleteResult, "Delete a session.", http=HttpRoute("POST", "operate")
+    "delete", DeleteArguments, DeleteResult, "Delete a session.", http=HttpRoute("POST", "operate", log_as="delete")
 )
 
 

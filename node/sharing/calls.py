@@ -84,7 +84,7 @@ DESKS: Final = DaemonCall(
     NoFields,
     DesktopList,
     "List the desktops that are being shared, and their guests.",
-    http=HttpRoute("GET", "read:sessions"),
+    http=HttpRoute("GET", "read:sessions", log_as=None),
     early=True,
 )
 
@@ -122,12 +122,13 @@ class DeskResult(TypedDict):
     confirmation: NotRequired[GrantConfirmation]
 
 
+DESK_VERBS: Final = ("admit", "refuse", "allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 DESK: Final = DaemonCall(
     "desk",
     DeskArguments,
     DeskResult,
     "Control a shared desktop: invite, admit or remove a guest, grant or revoke rights, or stop.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="desk", verbs=DESK_VERBS),
     early=True,
 )
 

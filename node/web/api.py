@@ -40,7 +40,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream, without_codes
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
 from node.web.proofs import build_bundle, warning_headers
-from node.web.request_log import actor_of
+from node.web.request_log import NOT_LOGGED, actor_of, logs
 from node.web.session_pages.search import api_router as search_router
 from node.web.session_pages.sessions import selection
 
@@ -86,7 +86,7 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     source = Query() if route.method == "GET" else Body()
     forward.__annotations__["arguments"] = Annotated[arguments_model(call), source]
     scope = Scope(route.scope)
-    checks = [needs(scope)]
+    checks = [needs(scope), NOT_LOGGED if route.log_as is None else logs(route.log_as, *route.verbs)]
     if scope is Scope.PAY:
         checks.append(Depends(_require_token))
     router.add_api_route(
@@ -110,7 +110,7 @@ router.include_router(search_router)
 
 @router.get(
     "/metrics",
-    dependencies=[needs(Scope.READ_SESSIONS)],
+    dependencies=[needs(Scope.READ_SESSIONS), NOT_LOGGED],
     operation_id="metrics",
     response_class=Response,
     responses={200: {"content": {"text/plain": _TEXT}}},
@@ -124,7 +124,7 @@ async def metrics(ask: DaemonClientDep) -> Response:
 
 @router.get(
     "/sessions",
-    dependencies=[needs(Scope.READ_SESSIONS)],
+    dependencies=[needs(Scope.READ_SESSIONS), NOT_LOGGED],
     operation_id="sessions",
     responses={200: {"model": result_model(SessionsPage)}},
 )
@@ -172,7 +172,7 @@ def _matching_rows(home: Home, wanted: Selection, before: str) -> list[SessionRo
 
 @router.get(
     "/sessions/{session}/proof",
-    dependencies=[needs(Scope.READ_PROOFS)],
+    dependencies=[needs(Scope.READ_PROOFS), logs("export")],
     operation_id="proof",
     response_class=Response,
     responses={200: {"content": {"application/x-tar": _BINARY, "text/html": _TEXT}}},
@@ -198,7 +198,7 @@ async def proof(
 
 @router.get(
     "/events",
-    dependencies=[needs(Scope.READ_SESSIONS)],
+    dependencies=[needs(Scope.READ_SESSIONS), NOT_LOGGED],
     operation_id="events",
     response_class=Response,
     responses={200: {"content": {"text/event-stream": _TEXT}}},

@@ -89,6 +89,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.state.changes = ChangeFeed(app.state.ask)
     app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)
+    app.include_router(login.link_router)
     app.include_router(proofs.router)
     app.include_router(api.router, dependencies=[Depends(visitor)])
     app.include_router(pages, dependencies=[needs(Scope.READ_SESSIONS)], include_in_schema=False)

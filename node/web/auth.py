@@ -105,12 +105,17 @@ Form = Annotated[dict[str, str], Depends(form)]
 """The type of a route argument that receives the submitted form."""
 
 
+def bearer_token(request: Request) -> str | None:
+    """Return the API token that a request presents, whether or not it is valid."""
+    kind, _, token = request.headers.get("authorization", "").partition(" ")
+    return token.strip() if kind.lower() == "bearer" else None
+
+
 def identify(request: Request) -> Visitor | None:
     """Return the owner of the request's token or login cookie, or None."""
-    kind, _, token = request.headers.get("authorization", "").partition(" ")
     known = accounts(request)
-    if kind.lower() == "bearer":
-        return known.program(token.strip())
+    if (token := bearer_token(request)) is not None:
+        return known.program(token)
     return known.visitor(request.cookies.get(cookie(request), ""))
 
 
@@ -132,6 +137,7 @@ async def visitor(request: Request) -> Visitor:
     """
     visitor = identify(request)
     if visitor is None:
+        request.state.is_unauthenticated = True
         raise NotAuthenticatedError(
             "sign in, or send a valid API token: create one with `lucid-node web token add NAME --scope SCOPE`"
         )

@@ -14,6 +14,7 @@ from node.web.accounts import Scope
 from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.openapi import ErrorBody, result_model
+from node.web.request_log import NOT_LOGGED
 
 _Outcome = Literal["", "started", "succeeded", "refused", "failed"]
 PAGE_MAX: Final = 1_000
@@ -37,7 +38,9 @@ class _JsonLinesResponse(StreamingResponse):
     media_type: str | None = JSON_LINES
 
 
-@router.get("/log", operation_id="log", responses={200: {"model": result_model(AdminLogPage)}})
+@router.get(
+    "/log", dependencies=[NOT_LOGGED], operation_id="log", responses={200: {"model": result_model(AdminLogPage)}}
+)
 async def log(
     ask: DaemonClientDep,
     search: Annotated[str, Query(description="Words that must all occur in the actor, action or details.")] = "",
@@ -56,6 +59,7 @@ async def log(
 
 @router.get(
     "/log/export",
+    dependencies=[NOT_LOGGED],
     operation_id="log_export",
     response_class=_JsonLinesResponse,
     responses={

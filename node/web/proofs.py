@@ -19,7 +19,7 @@ from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
 from node.web.rendering import page, see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import add_log_details, logs
 
 router: Final = APIRouter(include_in_schema=False)
 _ITEMS_IN_HEADER: Final = 3
@@ -73,7 +73,9 @@ def _closed_session_id(home: Home, wanted: str) -> str:
         return closed_session(reader, resolve_session(reader, wanted)).opening.session.hex()
 
 
-@router.post("/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS)])
+@router.post(
+    "/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS), logs("create proof link")]
+)
 async def create_proof_link(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Create a link to a session's proof and show it once."""
     session = await ask.run_in_thread(_closed_session_id, wanted)
@@ -83,7 +85,7 @@ async def create_proof_link(request: Request, ask: DaemonClientDep, wanted: str)
     return page(request, "proof_link.html", session=session, url=f"{base_url}proof/{secret}", warnings=warnings)
 
 
-@router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE)])
+@router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE), logs("revoke proof links")])
 async def revoke_proof_links(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Revoke all links to a session's proof."""
     session = await ask.run_in_thread(_closed_session_id, wanted)
@@ -91,7 +93,7 @@ async def revoke_proof_links(request: Request, ask: DaemonClientDep, wanted: str
     return see_other(f"/sessions/{session}")
 
 
-@router.get("/proof/{secret}")
+@router.get("/proof/{secret}", dependencies=[logs("open proof link", once_per=lambda sent: sent.path_params["secret"])])
 async def show(request: Request, ask: DaemonClientDep, secret: str) -> Response:
     """Serve the self-verifying proof page that a link points to."""
     session = accounts(request).session_of_link(secret)

@@ -1,28 +1,23 @@
-"""Writes requests to the administrative log. Routes add no calls for this, so a new one is covered by default.
+"""Writes requests to the administrative log. Each route has `logs(ACTION)` or `NOT_LOGGED` among its dependencies.
 
-    request                               entries
-    any method but GET and HEAD           one when its permission has been checked, and one with its outcome
-    a GET that needs the scope `watch`    one for each viewing of a session
-    a search, a download, a proof link    one
-    a GET with an invalid token           one
-
-The entry that allows something is stored before the route runs or its response leaves. If that fails, the request is
-refused, unless it is essential. The action is the route's operation ID or function name, and its field `do`.
+A change has one entry when its permission has been checked, and one with its outcome. A read has one. The entry that
+allows something is stored before the route runs or its response leaves. If that fails, the request is refused, unless
+it is essential. An invalid token is logged on every route.
 """
 
 import hashlib
 import json
-import re
 import time
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
-from http.cookies import SimpleCookie
-from typing import Final
+from dataclasses import dataclass
+from typing import Any, Final
 
 import trio
-from fastapi import Request
+from fastapi import Depends, Request
 from fastapi.responses import PlainTextResponse
-from starlette.datastructures import Headers
+from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Message, Receive, Send
 
 from node.admin_log.details import loggable
@@ -30,7 +25,7 @@ from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEve
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError, UsageError, reason
 from node.web.accounts import NAME, Scope, Visitor
-from node.web.auth import RateLimitError, RequestRateLimiter, accounts, cookie, form, identify
+from node.web.auth import RateLimitError, RequestRateLimiter, bearer_token, form, identify
 
 ANONYMOUS: Final = "anonymous"
 VIEWING_S: Final = 600
@@ -43,18 +38,58 @@ ESSENTIAL: Final = frozenset(
     }
 )
 """The actions that record, free a full disk, protect a recording or end access. They work without the log."""
-_SAME_ACTIONS: Final = {"annotate": "", "order": "desk", "delete session": "delete"}
-"""The routes of pages that do the same as a call of the API or a command, and are logged under its name."""
 _READING: Final = frozenset({"GET", "HEAD"})
 _CHANGING: Final = frozenset({Scope.OPERATE, Scope.PAY})
 _REFUSALS: Final = frozenset({401, 403, 429})
-_VERB: Final = re.compile(r"[a-z_-]{1,24}")
 BURST: Final = 30
 """The refusals of one actor that get an entry each. One more is allowed per interval."""
 INTERVAL_S: Final = 60
 KINDS_LISTED: Final = 20
-"""The combinations of action and name that a summary counts separately."""
+"""The names that a summary counts separately."""
 SUMMARY_ACTION: Final = "many requests"
+
+
+@dataclass(frozen=True, slots=True)
+class RouteLog:
+    """What a route writes to the log. See `logs`."""
+
+    action: str | None
+    verbs: tuple[str, ...] = ()
+    verb_alone: bool = False
+    once_per: Callable[[Request], str] | None = None
+
+    async def __call__(self) -> None:
+        """Do nothing. The middleware reads the declaration, because a refused request does not get this far."""
+
+    def action_for(self, verb: object) -> str | None:
+        """Name the action of a request whose field `do` has this value."""
+        if verb not in self.verbs:
+            return self.action
+        return str(verb) if self.verb_alone else f"{self.action} {verb}"
+
+
+def logs(action: str, *verbs: str, verb_alone: bool = False, once_per: Callable[[Request], str] | None = None) -> Any:
+    """Return the dependency that declares a route's action.
+
+    `verbs` are the values of its field `do`, which follow the action or, with `verb_alone`, replace it. `once_per`
+    returns what a request reads: a client's repeated reads of it make one entry, and an empty result makes none.
+    """
+    return Depends(RouteLog(action, verbs, verb_alone, once_per))
+
+
+NOT_LOGGED: Final = Depends(RouteLog(None))
+"""The declaration of a route that changes nothing and reveals no recorded content."""
+
+
+def declared_log(route: Any) -> RouteLog:
+    """Return a route's declaration. Raises ValueError unless it has exactly one."""
+    (declared,) = (each.dependency for each in route.dependencies if isinstance(each.dependency, RouteLog))
+    return declared
+
+
+def viewed_session(request: Request) -> str:
+    """Return the subject of a viewing, for `once_per`."""
+    return str(request.path_params["session"])
 
 
 class RefusalLog:
@@ -63,10 +98,10 @@ class RefusalLog:
     def __init__(self, log: AdminLog) -> None:
         self._log = log
         self._pace = RequestRateLimiter(BURST, 1 / INTERVAL_S)
-        self._counts = dict[str, Counter[str]]()
+        self._counts = dict[tuple[str, str, str, str], Counter[str]]()
 
     async def add(self, event: AdminEvent) -> None:
-        """Log an event, or count it for its actor's next summary."""
+        """Log an event, or count it for the next summary of the same actor, interface, action and outcome."""
         try:
             self._pace.take(event.actor)
         except RateLimitError:
@@ -75,23 +110,24 @@ class RefusalLog:
             await trio.to_thread.run_sync(self._log.try_append, event)
 
     def _count(self, event: AdminEvent) -> None:
-        if event.actor not in self._counts:
-            self._counts[event.actor] = Counter()
+        key = (event.actor, event.via, event.action, event.outcome)
+        if key not in self._counts:
+            self._counts[key] = Counter()
             # The summary outlives the request, and the application has no nursery of its own.
-            trio.lowlevel.spawn_system_task(self._summarise, event.actor, event.via)
-        counts = self._counts[event.actor]
+            trio.lowlevel.spawn_system_task(self._summarise, *key)
+        counts = self._counts[key]
         name = event.details.get("name", "")
         kind = f"{event.action} as {name}" if name.isascii() and 0 < len(name) <= 32 else event.action
         counts[kind if kind in counts or len(counts) < KINDS_LISTED else "others"] += 1
 
-    async def _summarise(self, actor: str, via: str) -> None:
+    async def _summarise(self, actor: str, via: str, action: str, outcome: str) -> None:
         await trio.sleep(INTERVAL_S)
-        counts = self._counts.pop(actor)
+        counts = self._counts.pop((actor, via, action, outcome))
         details = {
             "count": str(counts.total()),
             "requests": ", ".join(f"{kind} ({count})" for kind, count in counts.most_common()),
         }
-        await trio.to_thread.run_sync(self._log.try_append, AdminEvent(actor, via, SUMMARY_ACTION, REFUSED, details))
+        await trio.to_thread.run_sync(self._log.try_append, AdminEvent(actor, via, SUMMARY_ACTION, outcome, details))
 
 
 def actor_of(who: Visitor | None) -> str:
@@ -105,7 +141,7 @@ def actor_of(who: Visitor | None) -> str:
 
 def add_log_details(request: Request, **details: str) -> None:
     """Add details to a request's entry that only its route knows. They must not be secret."""
-    request.state.log_details = details
+    request.state.log_details |= details
 
 
 class RequestLogMiddleware:
@@ -124,7 +160,7 @@ class RequestLogMiddleware:
             return
         logged = _LoggedRequest(scope, receive, self._log, self._refusals, self._viewings)
         # A server may share the state between the requests of a connection, which need not have the same client.
-        scope["state"] = {"on_scope_check": logged.on_scope_check}
+        scope["state"] = {"on_scope_check": logged.on_scope_check, "log_details": {}, "is_unauthenticated": False}
         has_answered = is_withheld = False
 
         async def answer(message: Message) -> None:
@@ -132,7 +168,7 @@ class RequestLogMiddleware:
             if message["type"] == "http.response.start":
                 has_answered = True
                 try:
-                    await logged.finish(message["status"], Headers(raw=message.get("headers", [])))
+                    await logged.finish(message["status"])
                 except UnavailableError as error:
                     is_withheld = True
                     await PlainTextResponse(f"{error}\n", 503)(scope, receive, send)
@@ -145,7 +181,7 @@ class RequestLogMiddleware:
                 await self._app(scope, logged.receive, answer)
             finally:
                 if not has_answered:
-                    await logged.finish(500, Headers())
+                    await logged.finish(500)
 
 
 class _Viewings:
@@ -182,7 +218,6 @@ class _LoggedRequest:
         self._refusals = refusals
         self._viewings = viewings
         self._body = bytearray()
-        self._needs_watch = False
         self._has_started = False
         self._start: int | None = None
         self._is_change = scope["method"] not in _READING
@@ -198,54 +233,44 @@ class _LoggedRequest:
 
     async def on_scope_check(self, request: Request, scope: Scope, who: Visitor) -> None:
         """Log the start of a change that the client may make. Raises UnavailableError if that is impossible."""
-        self._needs_watch |= scope is Scope.WATCH
         if self._is_change and not self._has_started and scope in _CHANGING & who.scopes:
             await request.body()
             event = await self._event(who, STARTED)
             self._has_started = True
             self._start = await self._append(event, is_required=event.action not in ESSENTIAL)
 
-    async def finish(self, status: int, headers: Headers) -> None:
+    async def finish(self, status: int) -> None:
         """Log the outcome. Raises UnavailableError if the response must be withheld because that is impossible."""
-        if "route" not in self._request.scope or not (self._is_change or self._read_action(status, headers)):
+        request = self._request
+        route = request.scope.get("route")
+        if not isinstance(route, APIRoute) or request.method not in (route.methods or ()):
             return
-        who = self._client(headers)
-        if who is None and headers.get("location") == "/login":
-            status = 401
+        declared = declared_log(route)
+        subject = None if declared.once_per is None else declared.once_per(request)
+        has_invalid_token = request.state.is_unauthenticated and bearer_token(request) is not None
+        if (declared.action is None or subject == "") and not has_invalid_token:
+            return
+        who = getattr(request.state, "visitor", None) or identify(request)
+        if request.state.is_unauthenticated:
+            status = 401  # a browser is redirected instead
         outcome = SUCCEEDED if status < 400 else REFUSED if status in _REFUSALS else FAILED
         with trio.CancelScope(shield=True):
-            event = await self._event(who, outcome, "" if self._is_change else self._read_action(status, headers))
+            event = await self._event(who, outcome)
             if outcome != SUCCEEDED:
                 event = event._replace(details={**event.details, "status": str(status)})
             if outcome == SUCCEEDED and not self._is_change:
-                await self._log_read(event, headers)
+                await self._log_read(event, who, subject)
             elif self._has_started or (outcome == SUCCEEDED and who is not None):
                 await self._append(event, is_required=False)
             else:
                 await self._refusals.add(event)
 
-    def _read_action(self, status: int, headers: Headers) -> str:
-        """Name the action of a GET request; empty if it is not logged."""
-        request = self._request
-        path = request.scope["route"].path
-        is_download = headers.get("content-disposition", "").startswith("attachment")
-        if "search" in path:
-            return "search" if request.query_params else ""
-        if path.startswith("/proof/"):
-            return "open proof link"
-        if is_download or path.endswith("/proof"):
-            return "export" if {"session", "wanted"} & request.path_params.keys() else self._route_name()
-        if self._needs_watch:
-            return "watch live" if path.startswith("/remote/") else "watch"
-        is_turned_away = status == 401 or headers.get("location") == "/login"
-        return "use token" if is_turned_away and "authorization" in request.headers else ""
-
-    async def _log_read(self, event: AdminEvent, headers: Headers) -> None:
-        if "content-disposition" in headers and "range" not in self._request.headers:
-            await self._append(event, is_required=True)  # each download is another copy
+    async def _log_read(self, event: AdminEvent, who: Visitor | None, subject: str | None) -> None:
+        if subject is None:
+            await self._append(event, is_required=True)
             return
-        subject = self._request.url.query if event.action == "search" else event.details.get("session", "")
-        key = (event.actor, event.action, hashlib.sha256(subject.encode()).hexdigest())
+        login = "" if who is None else who.csrf  # an account may be in use in two browsers
+        key = (event.actor, login, event.action, hashlib.sha256(subject.encode()).hexdigest())
         async with self._viewings.lock:
             if not self._viewings.continues(key):
                 await self._append(event, is_required=True)
@@ -259,19 +284,7 @@ class _LoggedRequest:
                 f"nothing was done, because the administrative log cannot be written: {reason(error)}"
             ) from error
 
-    def _client(self, headers: Headers) -> Visitor | None:
-        """Return the client whom the response signs in, or else the one who sent the request."""
-        known: Visitor | None = getattr(self._request.state, "visitor", None)
-        login = SimpleCookie(headers.get("set-cookie", "")).get(cookie(self._request))
-        if known is None and login is not None:
-            return accounts(self._request).visitor(login.value)
-        return known or identify(self._request)
-
-    def _route_name(self) -> str:
-        route = self._request.scope["route"]
-        return str(getattr(route, "operation_id", None) or route.name).replace("_", " ").strip()
-
-    async def _event(self, who: Visitor | None, outcome: str, action: str = "") -> AdminEvent:
+    async def _event(self, who: Visitor | None, outcome: str) -> AdminEvent:
         request = self._request
         fields = await self._fields() if self._is_change else dict[str, object](request.query_params)
         if who is None:  # anyone can send this, so nothing is kept but what could be the name of an account
@@ -279,21 +292,16 @@ class _LoggedRequest:
             details = {"name": name} if NAME.fullmatch(name) else {}
         else:
             path = request.path_params
-            if request.url.path.startswith("/settings"):
-                fields.pop("version", None)  # the digest of config.toml, not a release
+            fields.pop("version", None)  # in a form, the digest of config.toml
             details = loggable(fields | path | ({"session": path["wanted"]} if "wanted" in path else {}))
-        if not action:
-            verb = str(fields.get("do", ""))
-            action = _SAME_ACTIONS.get(self._route_name(), self._route_name())
-            action = f"{action} {verb if _VERB.fullmatch(verb) else ''}".strip() or self._route_name()
-        details |= getattr(request.state, "log_details", {})
-        via = "api" if "authorization" in request.headers else "web"
-        return AdminEvent(actor_of(who), via, action, outcome, details, self._start)
+        action = declared_log(request.scope["route"]).action_for(fields.get("do")) or "use token"
+        via = "web" if bearer_token(request) is None else "api"
+        return AdminEvent(actor_of(who), via, action, outcome, details | request.state.log_details, self._start)
 
     async def _fields(self) -> dict[str, object]:
-        """Return the fields of the body as its route reads them: JSON for the API, and a form otherwise."""
+        """Return the fields of the body as its route reads them: JSON if it declares a body, and a form otherwise."""
         with suppress(UsageError, ValueError, RecursionError):
-            is_json = self._request.url.path.startswith("/api/")
+            is_json = self._request.scope["route"].body_field is not None
             fields = json.loads(self._body) if is_json else await form(self._request)
             return dict(fields) if isinstance(fields, dict) else {}
         return {}

@@ -68,7 +68,7 @@ GOVERNANCE: Final = DaemonCall(
     NoFields,
     GovernanceOverview,
     "List the governed parameters, the payout signers and the proposals.",
-    http=HttpRoute("GET", "read:sessions"),
+    http=HttpRoute("GET", "read:sessions", log_as=None),
 )
 
 
@@ -101,5 +101,5 @@ GOVERN: Final = DaemonCall(
     GovernArguments,
     GovernResult,
     "Propose, vote or execute, and wait until the transaction is finalised.",
-    http=HttpRoute("POST", "operate"),
+    http=HttpRoute("POST", "operate", log_as="govern", verbs=("propose", "vote", "execute")),
 )

@@ -12,7 +12,7 @@ import trio
 from node import value_parsers
 from node.commands.desktop.job_options import add_job_options
 from node.commands.getting_started.init import BACK_UP_KEYS, open_or_create
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, shell_word
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
@@ -112,7 +112,7 @@ def _read_invitation(text: str) -> Invitation | Link:
 def define_connect(parser: CommandParser) -> None:
     """Define `lucid-node connect`."""
     parser.describe(
-        run_connect,
+        logged(run_connect),
         "Opens the desktop in your browser. With an invitation or a grant, your own node must be running. "
         "A link needs no running node and no common network. "
         "Exits with 1 if the owner refuses or ends the connection.",

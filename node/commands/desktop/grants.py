@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_time
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -55,7 +55,7 @@ def _to_json(one: SignedAgreement) -> dict[str, object]:
 def define_grants(parser: CommandParser) -> None:
     """Define `lucid-node grants`."""
     parser.describe(
-        grants,
+        logged(grants),
         "A grant lets a guest reconnect to a desktop without a new invitation. The owner offers one by typing `again "
         "NODE` in `share` while the guest is connected. Either side can revoke it.",
         examples=["lucid-node grants", "lucid-node grants --revoke 1"],

@@ -3,7 +3,7 @@
 import argparse
 
 from node.commands.member_ids import id_prefix
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -33,7 +33,7 @@ def name(args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_name(parser: CommandParser) -> None:
     """Define `lucid-node name`."""
     parser.describe(
-        name,
+        logged(name),
         "The web UI and the commands show the name beside the node's ID. Names stay on this device, and are not part "
         "of any recording. Without arguments, the command lists all names.",
         examples=['lucid-node name 3f9a62c01b7e "Ann (office)"', "lucid-node name"],

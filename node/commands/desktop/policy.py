@@ -3,7 +3,7 @@
 import argparse
 
 from consensus.ids import NodeId
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -66,6 +66,8 @@ def define_policy(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        check, "Each error is reported with its line number.", examples=["lucid-node policy check office.policy"]
+        not_logged(check),
+        "Each error is reported with its line number.",
+        examples=["lucid-node policy check office.policy"],
     )
     parser.add_argument("file", metavar="FILE", help="the policy file")

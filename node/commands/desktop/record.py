@@ -9,7 +9,7 @@ import trio
 from node import value_parsers
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.record_terminal import RecordTerminal
-from node.commands.options import CommandParser, SingleValue
+from node.commands.options import CommandParser, SingleValue, logged
 from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home, display
@@ -68,7 +68,7 @@ def _request(what: str, args: argparse.Namespace, home: Home, console: Console) 
 def define_record(parser: CommandParser) -> None:
     """Define `lucid-node record`."""
     parser.describe(
-        run_record,
+        logged(run_record),
         "Recording continues until you press Ctrl-C, the process receives SIGTERM or the input ends. Ctrl-Z or "
         "`lucid-node pause` pauses it; `fg` or `lucid-node resume` resumes it. A pause, "
         "a system suspend and a lost screen are recorded as signed gaps.",
@@ -156,7 +156,7 @@ def add_portal_options(parser: CommandParser) -> None:
 def define_pause(parser: CommandParser) -> None:
     """Define `lucid-node pause`."""
     parser.describe(
-        run_pause,
+        logged(run_pause),
         "Nothing is recorded until you run `lucid-node resume`. The pause appears in the recording as a signed gap.",
         examples=["lucid-node pause"],
     )
@@ -167,7 +167,7 @@ def define_pause(parser: CommandParser) -> None:
 
 def define_resume(parser: CommandParser) -> None:
     """Define `lucid-node resume`."""
-    parser.describe(run_resume, examples=["lucid-node resume"])
+    parser.describe(logged(run_resume), examples=["lucid-node resume"])
     parser.add_argument(
         "session", metavar="SESSION", nargs="?", help="the session to resume, if several are being recorded"
     )

@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_count
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -94,7 +94,7 @@ def run_guarded(main: Callable[[], Awaitable[int]]) -> int:
 def define_recover(parser: CommandParser) -> None:
     """Define `lucid-node recover`."""
     parser.describe(
-        run_recover,
+        logged(run_recover),
         "Seals everything that the journals of interrupted sessions contain, and rebuilds a damaged or outdated "
         "record store. The next `record` also closes interrupted sessions. "
         "Exits with 1 if the records of some sessions could not be recovered.",

@@ -15,7 +15,7 @@ from node.commands.desktop.record import add_portal_options
 from node.commands.desktop.share_terminal import ShareTerminal
 from node.commands.desktop.timestamps import ask_once
 from node.commands.getting_started.init import BACK_UP_KEYS, open_or_create
-from node.commands.options import CommandParser, SingleValue
+from node.commands.options import CommandParser, SingleValue, logged
 from node.console import Console
 from node.home.data_directory import Home
 from node.jobs.options import SHARE
@@ -71,7 +71,7 @@ def run_share_request(
 def define_share(parser: CommandParser) -> None:
     """Define `lucid-node share`."""
     parser.describe(
-        run_share,
+        logged(run_share),
         "With --link, or if you have joined no network, prints a link that your guest opens in Tor Browser. That "
         "needs no running node, and creates the data directory if there is none. Otherwise prints an invitation, "
         "which a member of your network passes to `lucid-node connect`; both nodes must be running.",

@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from node.commands.desktop.guest_text import STATES, format_code_question, print_invitation
-from node.commands.options import CommandHandler, CommandParser, SingleValue
+from node.commands.options import CommandHandler, CommandParser, SingleValue, logged, not_logged
 from node.console import Console, format_count, format_time
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
@@ -158,7 +158,7 @@ def _stop(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _describe(parser: CommandParser, handler: CommandHandler, details: str, *examples: str) -> None:
     """Describe a subcommand that acts on one session. Each example is the arguments after its name."""
-    parser.describe(handler, details, examples=[f"{parser.prog} {example}".strip() for example in examples])
+    parser.describe(logged(handler), details, examples=[f"{parser.prog} {example}".strip() for example in examples])
     parser.add_argument(
         "--session",
         metavar="SESSION",
@@ -168,7 +168,9 @@ def _describe(parser: CommandParser, handler: CommandHandler, details: str, *exa
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(_list, "Guests who are away or waiting are listed too.", examples=["lucid-node shares list --json"])
+    parser.describe(
+        not_logged(_list), "Guests who are away or waiting are listed too.", examples=["lucid-node shares list --json"]
+    )
 
 
 def _define_link(parser: CommandParser) -> None:
@@ -235,7 +237,7 @@ def _define_stop(parser: CommandParser) -> None:
 def define_shares(parser: CommandParser) -> None:
     """Define `lucid-node shares`."""
     parser.describe(
-        _list,
+        not_logged(_list),
         "Without a subcommand, lists the sessions. It reaches every running `share` of this data directory, and needs "
         "neither a running node nor the passphrase.",
         "While a guest has the keyboard or the mouse, `invite`, `admit` and `allow` ask at a terminal for a "

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count, is_in_background
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.home.data_directory import Home
@@ -108,7 +108,7 @@ def run_timestamps(args: argparse.Namespace, home: Home, console: Console) -> in
 def define_timestamps(parser: CommandParser) -> None:
     """Define `lucid-node timestamps`."""
     parser.describe(
-        run_timestamps,
+        logged(run_timestamps),
         "Outside a network, only the recorder's own clock dates a recording. With timestamps on, `record` and `share` "
         "ask the authorities in record.timestamp_authorities to sign the time (RFC 3161) at the start, every ten "
         "minutes and at the end. Only hashes are sent. The requests go through Tor and leave it by an exit.",

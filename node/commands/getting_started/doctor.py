@@ -5,7 +5,7 @@ from dataclasses import asdict
 from functools import partial
 
 from node.alerts.findings import Check
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
@@ -83,7 +83,7 @@ def _tron_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
 def define_doctor(parser: CommandParser) -> None:
     """Define `lucid-node doctor`."""
     parser.describe(
-        doctor,
+        not_logged(doctor),
         "Checks this machine and the data directory, and contacts nothing outside this machine. If TRON nodes are "
         "configured, it asks the running daemon to check them. "
         "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",

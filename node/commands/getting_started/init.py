@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
 from node.commands.operation.network import advise_admission, choose_quota, open_source
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.commands.storage.keys import print_keys
 from node.commands.traffic_text import show_expected_traffic
 from node.console import Console
@@ -88,7 +88,7 @@ def _finish_pairing(pair: "OpenedOffer", console: Console) -> None:
 def define_init(parser: CommandParser) -> None:
     """Define `lucid-node init`."""
     parser.describe(
-        init,
+        logged(init),
         "The keys are stored in a vault that is encrypted with a passphrase. "
         "An existing data directory is never overwritten.",
         examples=[

@@ -15,7 +15,7 @@ from typing import Final
 import trio
 
 from node.appliance.desktop_entry import install_entry, remove_entry
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console
 from node.control.client import answers, stop_daemon
 from node.exits import DONE, CommandError, UnavailableError, reason
@@ -190,7 +190,7 @@ def quit_node(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_open(parser: CommandParser) -> None:
     """Define `lucid-node open`."""
     parser.describe(
-        open_web_ui,
+        logged(open_web_ui),
         "Signs you in to the web UI in your browser, and starts the node in the background if it is not running. "
         "The first time, the browser leads you through creating and backing up your keys. "
         "Without a terminal, it also asks for the vault's passphrase. `lucid-node quit` stops the node.",
@@ -217,7 +217,7 @@ def define_open(parser: CommandParser) -> None:
 def define_quit(parser: CommandParser) -> None:
     """Define `lucid-node quit`."""
     parser.describe(
-        quit_node,
+        logged(quit_node),
         "The node saves its state and stops within seconds. Running recordings continue.",
         examples=["lucid-node quit"],
     )

@@ -8,7 +8,7 @@ from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.amounts import format_coins
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.commands.traffic_text import traffic_lines
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
@@ -293,7 +293,7 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
 def define_status(parser: CommandParser) -> None:
     """Define `lucid-node status`."""
     parser.describe(
-        status,
+        not_logged(status),
         "If the node is not running, shows the state on disk and exits with 3.",
         examples=["lucid-node status", "lucid-node status --json"],
     )

@@ -10,7 +10,7 @@ from typing import Final
 import shtab
 
 from node.commands.installation import man_pages
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.exits import DONE, UnavailableError, UsageError
 from node.home.data_directory import Home
@@ -108,7 +108,7 @@ def _actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
 def define_completion(parser: CommandParser) -> None:
     """Define `lucid-node completion`."""
     parser.describe(
-        complete,
+        not_logged(complete),
         "Prints the completion script for one shell, or installs the scripts for bash, "
         "zsh and fish together with the man pages.",
         examples=["lucid-node completion --install", "lucid-node completion bash"],

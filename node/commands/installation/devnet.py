@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.replicas.placement import REPLICAS
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
@@ -124,7 +124,7 @@ async def _stop(scope: trio.CancelScope) -> None:
 def define_devnet(parser: CommandParser) -> None:
     """Define `lucid-node devnet`."""
     parser.describe(
-        run,
+        not_logged(run),
         "Starts several real daemons on this machine and runs until you press Ctrl-C.",
         examples=["lucid-node devnet --nodes 3 --transport loopback"],
     )

@@ -11,7 +11,7 @@ import consensus
 from node import value_parsers
 from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key, write_seed
 from node.appliance.oci import image
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, size
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
@@ -145,7 +145,7 @@ def define_image(parser: CommandParser) -> None:
 
 def _define_seed(parser: CommandParser) -> None:
     parser.describe(
-        seed,
+        not_logged(seed),
         "The card must already contain Ubuntu Server.",
         examples=["lucid-node image seed /media/system-boot --network club.network --package lucid-node_arm64.deb"],
     )
@@ -188,7 +188,7 @@ def _define_seed(parser: CommandParser) -> None:
 
 def _define_oci(parser: CommandParser) -> None:
     parser.describe(
-        oci,
+        not_logged(oci),
         "The image contains no shell. podman and docker can load the archive.",
         examples=["lucid-node image oci lucid-node.tar"],
     )

@@ -4,7 +4,7 @@ import argparse
 
 from node.appliance import tor_package
 from node.commands.confirming import add_yes
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -37,7 +37,7 @@ def install_tor(args: argparse.Namespace, _home: Home, console: Console) -> int:
 def define_install_tor(parser: CommandParser) -> None:
     """Define `lucid-node install-tor`."""
     parser.describe(
-        install_tor,
+        not_logged(install_tor),
         "Changes nothing if the installed tor is recent enough. Otherwise it asks, and then installs tor with apt, "
         "using sudo unless you are root. If the distribution's tor is too old, as in Ubuntu 24.04, it first adds the "
         "Tor Project's repository, whose signing key must match a fingerprint that is built into Lucid.",

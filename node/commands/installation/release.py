@@ -13,7 +13,7 @@ from typing import Any, Final
 from node import value_parsers
 from node.commands.installation import man_pages
 from node.commands.operation.update import wheel_progress
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_time, shell_word
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
@@ -209,7 +209,7 @@ def define_release(parser: CommandParser) -> None:
 
 
 def _define_init(parser: CommandParser) -> None:
-    parser.describe(init_repository, examples=["lucid-node release init releases --keys release-keys"])
+    parser.describe(not_logged(init_repository), examples=["lucid-node release init releases --keys release-keys"])
     parser.add_argument(
         "folder", metavar="DIR", help="the directory to create; any web server or onion service can serve it to nodes"
     )
@@ -222,7 +222,9 @@ def _define_init(parser: CommandParser) -> None:
 
 
 def _define_publish(parser: CommandParser) -> None:
-    parser.describe(publish, examples=["lucid-node release publish releases --key targets-1.key --debian packages"])
+    parser.describe(
+        not_logged(publish), examples=["lucid-node release publish releases --key targets-1.key --debian packages"]
+    )
     _add_repository(parser)
     _add_keys(parser)
     parser.add_argument(
@@ -255,7 +257,7 @@ def _define_publish(parser: CommandParser) -> None:
 
 def _define_sign(parser: CommandParser) -> None:
     parser.describe(
-        sign,
+        not_logged(sign),
         "With the online key, this also marks the repository's current state as the newest.",
         examples=["lucid-node release sign releases --key targets-2.key --key online.key"],
     )
@@ -264,13 +266,13 @@ def _define_sign(parser: CommandParser) -> None:
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node release show releases"])
+    parser.describe(not_logged(show), examples=["lucid-node release show releases"])
     _add_repository(parser)
 
 
 def _define_viewer(parser: CommandParser) -> None:
     parser.describe(
-        copy_viewer,
+        not_logged(copy_viewer),
         "A guest can open this file in Tor Browser instead of running the page that the owner serves.",
         examples=["lucid-node release viewer releases --root root.json --out lucid-viewer.html"],
     )
@@ -281,14 +283,16 @@ def _define_viewer(parser: CommandParser) -> None:
 
 
 def _define_renew(parser: CommandParser) -> None:
-    parser.describe(renew, examples=["lucid-node release renew releases --key root-1.key --key targets-1.key"])
+    parser.describe(
+        not_logged(renew), examples=["lucid-node release renew releases --key root-1.key --key targets-1.key"]
+    )
     _add_repository(parser)
     _add_keys(parser)
 
 
 def _define_withdraw(parser: CommandParser) -> None:
     parser.describe(
-        withdraw,
+        not_logged(withdraw),
         "Nodes that have already installed it keep it.",
         examples=["lucid-node release withdraw releases 0.1.0 --key targets-1.key"],
     )
@@ -298,13 +302,14 @@ def _define_withdraw(parser: CommandParser) -> None:
 
 
 def _define_key(parser: CommandParser) -> None:
-    parser.describe(key, examples=["lucid-node release key ann.key"])
+    parser.describe(not_logged(key), examples=["lucid-node release key ann.key"])
     parser.add_argument("file", metavar="FILE", help="the passphrase-protected key file to write")
 
 
 def _define_replace_key(parser: CommandParser) -> None:
     parser.describe(
-        replace_key, examples=["lucid-node release replace-key releases 3dac3c75 NEW_PUBLIC_KEY --key root-1.key"]
+        not_logged(replace_key),
+        examples=["lucid-node release replace-key releases 3dac3c75 NEW_PUBLIC_KEY --key root-1.key"],
     )
     _add_repository(parser)
     parser.add_argument("old", metavar="OLD", help="a prefix of the old key's ID, as `release show` lists it")

@@ -13,7 +13,7 @@ import trio
 
 from node import value_parsers
 from node.amounts import format_amount
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.exits import DONE, CommandError, UnavailableError, UsageError, reason
 from node.home.data_directory import Home
@@ -65,13 +65,15 @@ def _with_faucet(port: int, console: Console, use: Callable[[Faucet], Awaitable[
 
 def define_token(parser: CommandParser) -> None:
     """Define `lucid-node sandbox token`."""
-    parser.describe(create_token, "Prints the token's address.", examples=["lucid-node sandbox token"])
+    parser.describe(not_logged(create_token), "Prints the token's address.", examples=["lucid-node sandbox token"])
     _add_port(parser)
 
 
 def define_fund(parser: CommandParser) -> None:
     """Define `lucid-node sandbox fund`."""
-    parser.describe(fund, examples=["lucid-node sandbox fund TJRabPrwbZy45sbavfcjinPJC18kjpRTv8 --trx 2000"])
+    parser.describe(
+        not_logged(fund), examples=["lucid-node sandbox fund TJRabPrwbZy45sbavfcjinPJC18kjpRTv8 --trx 2000"]
+    )
     parser.add_argument("address", metavar="ADDRESS", help="the TRON account to send to")
     parser.add_argument("--trx", metavar="AMOUNT", type=_trx, default=0, help="the TRX to send")
     parser.add_argument("--usdt", metavar="AMOUNT", type=value_parsers.dollars, default=0, help="the tokens to send")
@@ -150,7 +152,7 @@ async def _run(serving: AbstractAsyncContextManager[SandboxUrls], console: Conso
 def define_sandbox(parser: CommandParser) -> None:
     """Define `lucid-node sandbox`."""
     parser.describe(
-        run,
+        not_logged(run),
         "Wallets and programs can use the simulator like a TRON node. "
         "It prints its URL and the key of an account that holds all TRX, and runs until you press Ctrl-C.",
         examples=["lucid-node sandbox --dir tron-blocks", "lucid-node sandbox --mainnet-height --lite --provider"],

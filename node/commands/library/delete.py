@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator
 
 from node.commands.confirming import add_yes
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
@@ -95,7 +95,7 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
 def define_delete(parser: CommandParser) -> None:
     """Define `lucid-node delete`."""
     parser.describe(
-        delete,
+        logged(delete),
         "Deletes the video and the audit trail permanently. The signed and anchored records remain and can still be "
         "verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` "
         "under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",

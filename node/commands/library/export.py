@@ -5,7 +5,7 @@ from pathlib import Path
 
 from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, shell_word, size
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -116,7 +116,7 @@ def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, 
 def define_export(parser: CommandParser) -> None:
     """Define `lucid-node export`."""
     parser.describe(
-        run_export,
+        logged(run_export),
         "A bundle cannot be played unless you use `--playable` or `--to`. The auditor then runs `lucid-node extract "
         "BUNDLE --out FILE`, and can decrypt this session only. For `--to`, "
         "the auditor gets the key from `lucid-node keys show`.",

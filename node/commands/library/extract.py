@@ -9,7 +9,7 @@ from typing import Final
 
 from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.commands.storage.restore import fetch_session
 from node.console import Console, clock, format_count, size
 from node.exits import DONE, NO, UsageError
@@ -117,7 +117,7 @@ def _print_result(request: ExtractRequest, result: ExtractResult, out: str, cons
 def define_extract(parser: CommandParser) -> None:
     """Define `lucid-node extract`."""
     parser.describe(
-        run_extract,
+        logged(run_extract),
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
         "A guest's visit file is verified and converted to an MP4 with an index, which carries no proof.",
         "`--from` and `--to` write a clip of exactly that span, which contains nothing from before or after it. If the "

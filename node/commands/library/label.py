@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -59,14 +59,16 @@ def _print_result(console: Console, change: AnnotationChange, words: str) -> int
 
 def define_label(parser: CommandParser) -> None:
     """Define `lucid-node label`."""
-    parser.describe(label, "Your paired devices see the label too.", examples=['lucid-node label last "Monday shift"'])
+    parser.describe(
+        logged(label), "Your paired devices see the label too.", examples=['lucid-node label last "Monday shift"']
+    )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
     parser.add_argument("text", metavar="TEXT", help="the label; an empty string removes it")
 
 
 def define_note(parser: CommandParser) -> None:
     """Define `lucid-node note`."""
-    parser.describe(note, examples=['lucid-node note last "the printer was replaced"'])
+    parser.describe(logged(note), examples=['lucid-node note last "the printer was replaced"'])
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
     parser.add_argument("text", metavar="TEXT", help="the note")
 
@@ -74,7 +76,7 @@ def define_note(parser: CommandParser) -> None:
 def define_hold(parser: CommandParser) -> None:
     """Define `lucid-node hold`."""
     parser.describe(
-        hold,
+        logged(hold, action=lambda args: "release" if args.release else "hold"),
         "A session on legal hold cannot be deleted, either by `delete` or by the retention period. "
         "A released hold stays visible in `lucid-node sessions`, with who released it, when and why.",
         examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release --reason settled"],

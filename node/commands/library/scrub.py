@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count, size
 from node.exits import DONE, NO, UNAVAILABLE
 from node.home.data_directory import Home
@@ -52,7 +52,7 @@ def run_scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_scrub(parser: CommandParser) -> None:
     """Define `lucid-node scrub`."""
     parser.describe(
-        run_scrub,
+        not_logged(run_scrub),
         "Reads every sealed chunk and compares it with its hash. Exits with 1 if a chunk is damaged or missing, "
         "and with 3 if some chunks could not be checked.",
         examples=["lucid-node scrub"],

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from node import value_parsers
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, clock, format_count, format_time
 from node.control.client import ask
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
@@ -159,7 +159,7 @@ def _index(args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_search(parser: CommandParser) -> None:
     """Define `lucid-node search`."""
     parser.describe(
-        search,
+        logged(search),
         "Finds the places that contain all the words, ignoring case and accents. A word also matches a part of a "
         "longer one, and no character has a special meaning. The newest sessions come first. Without words, the "
         "command shows the state of the index.",

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
 from node import value_parsers
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count, format_time, size
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UnavailableError, UsageError
@@ -186,7 +186,7 @@ def _format_released_hold(hold: SessionHoldRelease) -> str:
 def define_sessions(parser: CommandParser) -> None:
     """Define `lucid-node sessions`."""
     parser.describe(
-        run_sessions,
+        not_logged(run_sessions),
         "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
         "Dates are in UTC.",

@@ -8,7 +8,7 @@ from node import value_parsers
 from node.commands.library.bundle_files import progress_lines
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.commands.storage.restore import fetch_session
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
@@ -272,7 +272,7 @@ def _where(at: "AnchoredAt") -> str:
 def define_verify(parser: CommandParser) -> None:
     """Define `lucid-node verify`."""
     parser.describe(
-        run_verify,
+        not_logged(run_verify),
         "Works offline and needs no keys. Exits with 1 if anything is damaged or a requirement is not met.",
         "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
         "that key from `lucid-node keys show`. A different signer is reported, but the command still exits with 0 "

@@ -9,7 +9,7 @@ from node import value_parsers
 from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
 from node.amounts import format_coins
 from node.commands.confirming import add_yes, confirm_irreversible
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console
 from node.control.client import answers, ask
 from node.exits import DONE, NO
@@ -91,7 +91,7 @@ def define_account(parser: CommandParser) -> None:
 
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
-        create,
+        logged(create),
         "The account is for your own use: the node never signs with it.",
         examples=["lucid-node account create --out ann.json"],
     )
@@ -111,7 +111,7 @@ def _define_create(parser: CommandParser) -> None:
 
 
 def _define_send(parser: CommandParser) -> None:
-    parser.describe(send, examples=["lucid-node account send 0x52908400098527886e0f7030069857d2e4169ee7 0.05"])
+    parser.describe(logged(send), examples=["lucid-node account send 0x52908400098527886e0f7030069857d2e4169ee7 0.05"])
     parser.add_argument("to", metavar="ACCOUNT", type=value_parsers.account, help="the recipient: 0x and 40 hex digits")
     parser.add_argument("amount", metavar="N", type=value_parsers.coins, help="the amount, such as 0.05")
     parser.add_argument("--lucid", action="store_true", help="send LUCID instead of coins")
@@ -120,7 +120,7 @@ def _define_send(parser: CommandParser) -> None:
 
 def _define_collect(parser: CommandParser) -> None:
     parser.describe(
-        collect,
+        logged(collect),
         "A former account is one that `lucid-node keys rotate --account` replaced. It keeps earning until the new "
         "registration takes effect at the start of an era (one week on mainnet), so collect again after that.",
         examples=["lucid-node account collect --dry-run"],

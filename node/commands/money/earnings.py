@@ -12,7 +12,7 @@ from node.accounts.calls import MintedReward
 from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
 from node.amounts import format_amount, format_coins
 from node.commands.money.payout_requests import explain_requests
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.commands.storage.keys import write_new_file
 from node.console import Console
 from node.control.client import ask
@@ -141,7 +141,7 @@ def _csv(rewards: Sequence[MintedReward], payouts: Sequence[PayoutRow], now: int
 def define_earnings(parser: CommandParser) -> None:
     """Define `lucid-node earnings`."""
     parser.describe(
-        earnings,
+        not_logged(earnings),
         "Lists LUCID by calendar month (UTC), then the USDT that each payroll owes this node, the fees, "
         "and the TRON transaction that paid it.",
         examples=["lucid-node earnings --since 2026-01 --csv earnings.csv"],

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from node.commands.epochs import EpochFormatter, joined_epoch_formatter
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -67,7 +67,7 @@ def _format_misses(epochs: Sequence[int], when: EpochFormatter) -> str:
 
 def define_explain(parser: CommandParser) -> None:
     """Define `lucid-node explain`."""
-    parser.describe(explain, "Exits with 1 if the node is not registered.", examples=["lucid-node explain"])
+    parser.describe(not_logged(explain), "Exits with 1 if the node is not registered.", examples=["lucid-node explain"])
     parser.add_argument(
         "node",
         metavar="ID",

@@ -15,7 +15,7 @@ from node.chain.voting.governance_calls import (
     GovernedParameter,
     ProposalRow,
 )
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
@@ -230,12 +230,12 @@ def define_governance(parser: CommandParser) -> None:
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(list_all, examples=["lucid-node governance list"])
+    parser.describe(not_logged(list_all), examples=["lucid-node governance list"])
 
 
 def _define_propose(parser: CommandParser) -> None:
     parser.describe(
-        propose, _LATER, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"']
+        logged(propose), _LATER, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"']
     )
     parser.add_argument(
         "change", metavar="CHANGE", nargs="+", help="`PARAMETER N`, or `signers ACCOUNT ACCOUNT ACCOUNT`"
@@ -245,13 +245,13 @@ def _define_propose(parser: CommandParser) -> None:
 
 
 def _define_vote(parser: CommandParser) -> None:
-    parser.describe(vote, "A vote cannot be changed.", examples=["lucid-node governance vote 3dac3c75 for"])
+    parser.describe(logged(vote), "A vote cannot be changed.", examples=["lucid-node governance vote 3dac3c75 for"])
     _add_proposal(parser)
     parser.add_argument("support", choices=("for", "against", "abstain"), type=str.lower, help="your vote")
     _add_dry_run(parser)
 
 
 def _define_execute(parser: CommandParser) -> None:
-    parser.describe(execute, _LATER, examples=["lucid-node governance execute 3dac3c75"])
+    parser.describe(logged(execute), _LATER, examples=["lucid-node governance execute 3dac3c75"])
     _add_proposal(parser)
     _add_dry_run(parser)

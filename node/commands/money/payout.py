@@ -13,7 +13,7 @@ from node.commands.confirming import add_yes, confirm_irreversible, explain_inte
 from node.commands.money import payout_stages
 from node.commands.money.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.money.payout_setup import define_setup
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, Progress, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO
@@ -306,7 +306,7 @@ def define_payout(parser: CommandParser) -> None:
 
 
 def _define_prepare(parser: CommandParser) -> None:
-    parser.describe(prepare, examples=["lucid-node payout prepare 3 --trx-price 0.30"])
+    parser.describe(logged(prepare), examples=["lucid-node payout prepare 3 --trx-price 0.30"])
     parser.add_argument(
         "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
     )
@@ -331,7 +331,7 @@ def _define_prepare(parser: CommandParser) -> None:
 
 def _define_distribute(parser: CommandParser) -> None:
     parser.describe(
-        distribute,
+        logged(distribute),
         "No other node receives the batch. Exits with 1 if it reached none of them.",
         examples=["lucid-node payout distribute payouts-3.batch"],
     )
@@ -340,7 +340,9 @@ def _define_distribute(parser: CommandParser) -> None:
 
 def _define_attest(parser: CommandParser) -> None:
     parser.describe(
-        attest, "Do this before anyone signs the batch.", examples=["lucid-node payout attest --approved approved.txt"]
+        logged(attest),
+        "Do this before anyone signs the batch.",
+        examples=["lucid-node payout attest --approved approved.txt"],
     )
     parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
     parser.add_argument(
@@ -366,7 +368,9 @@ def _define_attest(parser: CommandParser) -> None:
 
 
 def _define_sign(parser: CommandParser) -> None:
-    parser.describe(sign, examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"])
+    parser.describe(
+        logged(sign), examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"]
+    )
     parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
     parser.add_argument(
         "--by",
@@ -379,7 +383,9 @@ def _define_sign(parser: CommandParser) -> None:
 
 def _define_send(parser: CommandParser) -> None:
     parser.describe(
-        send, "Exits with 1 if some payments were not made.", examples=["lucid-node payout send payouts-3.batch"]
+        logged(send),
+        "Exits with 1 if some payments were not made.",
+        examples=["lucid-node payout send payouts-3.batch"],
     )
     parser.add_argument(
         "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
@@ -389,7 +395,7 @@ def _define_send(parser: CommandParser) -> None:
 
 def _define_pause(parser: CommandParser) -> None:
     parser.describe(
-        pause,
+        logged(pause),
         "Only the routers' pauser can do this: the network's author, unless the treasury has named another.",
         examples=["lucid-node payout pause", "lucid-node payout pause --resume"],
     )

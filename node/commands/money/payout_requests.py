@@ -8,7 +8,7 @@ from typing import Final
 from consensus.rewards.revenue import FEE_SHARE
 from node import value_parsers
 from node.amounts import format_amount
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
@@ -131,7 +131,7 @@ def _percent(text: str) -> int | None:
 def define_set_address(parser: CommandParser) -> None:
     """Define `lucid-node payout set-address`."""
     parser.describe(
-        set_address,
+        logged(set_address),
         "The daemon records the signed request on the chain, and every later batch follows it. Use the USDT (TRC-20) "
         "deposit address of an exchange, for example, and you never need TRX. The command also writes the request to a "
         "file, for `payout prepare --address-file` on nodes of earlier releases.",
@@ -150,7 +150,7 @@ def define_set_address(parser: CommandParser) -> None:
 def define_set_fee_share(parser: CommandParser) -> None:
     """Define `lucid-node payout set-fee-share`."""
     parser.describe(
-        set_fee_share,
+        logged(set_fee_share),
         "Under payroll version 2, your amount is carried over until the fee is at most this share of it. A higher "
         "share pays you sooner, and a lower one costs you less.",
         examples=["lucid-node payout set-fee-share 10"],
@@ -162,7 +162,7 @@ def define_set_fee_share(parser: CommandParser) -> None:
 
 def define_requests(parser: CommandParser) -> None:
     """Define `lucid-node payout requests`."""
-    parser.describe(show_requests, examples=["lucid-node payout requests", "lucid-node payout requests 3"])
+    parser.describe(not_logged(show_requests), examples=["lucid-node payout requests", "lucid-node payout requests 3"])
     parser.add_argument(
         "month",
         metavar="PERIOD",

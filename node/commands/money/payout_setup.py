@@ -9,7 +9,7 @@ from node import value_parsers
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible, describe_cost, explain_interruption
 from node.commands.operation.network import write_terms
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console
 from node.control.client import ask
 from node.exits import NO
@@ -73,7 +73,7 @@ def describe_setup(asked: FoundPayoutsArguments, review: SetupReview) -> Iterato
 def define_setup(parser: CommandParser) -> None:
     """Define `lucid-node payout setup`."""
     parser.describe(
-        setup,
+        logged(setup),
         "Only the network's author can do this. It shows what it will create and the cost, asks for confirmation on a "
         "terminal, and writes a new revision of the network file that names these accounts.",
         examples=[

@@ -8,7 +8,7 @@ from typing import Final, cast
 from node import value_parsers
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, describe_cost, explain_interruption
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_time, shell_word
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, NO, CommandError
@@ -121,7 +121,7 @@ def add_commands(parser: CommandParser) -> None:
 
 def _define_go_live(parser: CommandParser) -> None:
     parser.describe(
-        add_stage,
+        logged(add_stage),
         f"Creates a new treasury and routers on the TRON chain that tron.nodes names. {_WHO}",
         examples=["lucid-node payout go-live", "lucid-node payout go-live --period 12"],
     )
@@ -140,7 +140,7 @@ def _define_go_live(parser: CommandParser) -> None:
 
 def _define_migrate(parser: CommandParser) -> None:
     parser.describe(
-        add_stage,
+        logged(add_stage),
         f"Creates routers whose keys and limits the treasury's signers can replace. {_WHO}",
         examples=["lucid-node payout migrate", "lucid-node payout migrate --compliance KYC_ACCOUNT"],
     )
@@ -151,7 +151,7 @@ def _define_migrate(parser: CommandParser) -> None:
 
 def _define_upgrade(parser: CommandParser) -> None:
     parser.describe(
-        add_stage,
+        logged(add_stage),
         f"Run it again to change the reference fee. {_WHO}",
         examples=["lucid-node payout upgrade --reference-fee 4"],
     )

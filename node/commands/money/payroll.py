@@ -11,7 +11,7 @@ from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
 from node.amounts import format_amount, format_coins
 from node.commands.confirming import add_yes
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.commands.storage.keys import write_new_file
 from node.console import Console, format_time
 from node.control.client import ask, memory_file
@@ -81,7 +81,7 @@ def _differences(result: RecomputeResult) -> Iterator[str]:
 def define_recompute(parser: CommandParser) -> None:
     """Define `lucid-node payroll recompute`."""
     parser.describe(
-        recompute,
+        logged(recompute),
         "Reads the income from TRON again, shows the differences and asks. Later periods are recomputed too. "
         "A period that was paid as stored cannot be recomputed. The old files are kept.",
         examples=["lucid-node payroll recompute 3 --dry-run", "lucid-node payroll recompute 3"],
@@ -246,20 +246,22 @@ def define_payroll(parser: CommandParser) -> None:
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node payroll show", "lucid-node payroll show 3 --csv payroll.csv"])
+    parser.describe(
+        not_logged(show), examples=["lucid-node payroll show", "lucid-node payroll show 3 --csv payroll.csv"]
+    )
     _add_period(parser)
     parser.add_argument("--csv", metavar="FILE", help="also write every account to a new CSV file")
 
 
 def _define_export(parser: CommandParser) -> None:
-    parser.describe(export, examples=["lucid-node payroll export 3 --out club-3.payroll"])
+    parser.describe(logged(export), examples=["lucid-node payroll export 3 --out club-3.payroll"])
     _add_period(parser)
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: NETWORK-PERIOD.payroll)")
 
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        check,
+        not_logged(check),
         "Prints the first difference, and exits with 1 if there is one.",
         examples=["lucid-node payroll check club-3.payroll"],
     )

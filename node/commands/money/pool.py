@@ -18,7 +18,7 @@ from node.chain.pool_calls import (
 )
 from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -182,7 +182,7 @@ def define_pool(parser: CommandParser) -> None:
 
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
-        create,
+        logged(create),
         "This node is always a signer, and `lucid-node network members` must list the other nodes. "
         "The signers and the threshold identify the pool. To change its members or its "
         "account, create it again with the same signers, and have all members join with the new code.",
@@ -218,22 +218,22 @@ def _define_create(parser: CommandParser) -> None:
 
 
 def _define_join(parser: CommandParser) -> None:
-    parser.describe(join, _CONSEQUENCES, examples=["lucid-node pool join lucid-pool:u5qxmalemvzgc…"])
+    parser.describe(logged(join), _CONSEQUENCES, examples=["lucid-node pool join lucid-pool:u5qxmalemvzgc…"])
     parser.add_argument("code", metavar="CODE", help="the code that `pool create` or `pool show` printed")
     add_yes(parser)
 
 
 def _define_leave(parser: CommandParser) -> None:
     parser.describe(
-        leave,
+        logged(leave),
         "The node works and signs for the pool until the last era for which it has registered ends.",
         examples=["lucid-node pool leave"],
     )
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node pool show"])
+    parser.describe(not_logged(show), examples=["lucid-node pool show"])
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(list_all, examples=["lucid-node pool list"])
+    parser.describe(not_logged(list_all), examples=["lucid-node pool list"])

@@ -9,7 +9,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node.amounts import format_amount
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.commands.storage.keys import write_new_file
 from node.console import Console, format_time
 from node.control.client import ask
@@ -130,7 +130,7 @@ def _csv(books: StatementResult) -> str:
 def define_statement(parser: CommandParser) -> None:
     """Define `lucid-node treasury statement`."""
     parser.describe(
-        statement,
+        not_logged(statement),
         "Shows where the USDT in the treasury and its routers came from, where it went and whom the rest belongs to. "
         "Exits with 1 if anything is unexplained.",
         examples=["lucid-node treasury statement", "lucid-node treasury statement 3 --csv statement.csv"],

@@ -13,7 +13,7 @@ from node.amounts import format_amount
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.money.statement import define_statement
 from node.commands.money.wallet_multisig import print_transaction
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -214,12 +214,12 @@ def _add_out(parser: CommandParser) -> None:
 
 
 def _define_routers(parser: CommandParser) -> None:
-    parser.describe(routers, examples=["lucid-node treasury routers"])
+    parser.describe(not_logged(routers), examples=["lucid-node treasury routers"])
 
 
 def _define_move(parser: CommandParser) -> None:
     parser.describe(
-        move, _NEXT, examples=["lucid-node treasury move taxes 900 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"]
+        logged(move), _NEXT, examples=["lucid-node treasury move taxes 900 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"]
     )
     purposes = [purpose.value for purpose in Purpose]
     parser.add_argument("purpose", metavar="PURPOSE", choices=purposes, help=f"one of {', '.join(purposes)}")
@@ -234,7 +234,7 @@ def _define_move(parser: CommandParser) -> None:
 
 
 def _define_pay(parser: CommandParser) -> None:
-    parser.describe(pay, _NEXT, examples=["lucid-node treasury pay 3 TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.describe(logged(pay), _NEXT, examples=["lucid-node treasury pay 3 TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
     parser.add_argument(
         "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
     )
@@ -248,7 +248,7 @@ def _define_pay(parser: CommandParser) -> None:
 
 
 def _define_reclaim(parser: CommandParser) -> None:
-    parser.describe(reclaim, _NEXT, examples=["lucid-node treasury reclaim TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.describe(logged(reclaim), _NEXT, examples=["lucid-node treasury reclaim TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
     parser.add_argument("router", metavar="ROUTER", help="a current or former router, as `treasury routers` lists it")
     parser.add_argument(
         "amount", metavar="USDT", nargs="?", type=value_parsers.dollars_or_all, help="the amount (default: all)"
@@ -257,7 +257,7 @@ def _define_reclaim(parser: CommandParser) -> None:
 
 
 def _define_propose(parser: CommandParser) -> None:
-    parser.describe(propose, _NEXT, examples=["lucid-node treasury propose --max-payment 250000"])
+    parser.describe(logged(propose), _NEXT, examples=["lucid-node treasury propose --max-payment 250000"])
     parser.add_argument("--compliance", metavar="TRON-ACCOUNT", help="the node account that attests KYC checks")
     parser.add_argument("--pauser", metavar="TRON-ACCOUNT", help="the node account that can pause payouts")
     for option, what in (("--max-payment", "one payment"), ("--max-daily", "one day")):
@@ -266,22 +266,22 @@ def _define_propose(parser: CommandParser) -> None:
 
 
 def _define_apply(parser: CommandParser) -> None:
-    parser.describe(apply, _NEXT, examples=["lucid-node treasury apply"])
+    parser.describe(logged(apply), _NEXT, examples=["lucid-node treasury apply"])
     _add_out(parser)
 
 
 def _define_cancel(parser: CommandParser) -> None:
-    parser.describe(cancel, _NEXT, examples=["lucid-node treasury cancel"])
+    parser.describe(logged(cancel), _NEXT, examples=["lucid-node treasury cancel"])
     _add_out(parser)
 
 
 def _define_read(parser: CommandParser) -> None:
-    parser.describe(read, examples=["lucid-node treasury read move.order"])
+    parser.describe(not_logged(read), examples=["lucid-node treasury read move.order"])
     parser.add_argument("file", metavar="FILE", help="the order")
 
 
 def _define_sign(parser: CommandParser) -> None:
-    parser.describe(sign, examples=["lucid-node treasury sign move.order --by ledger"])
+    parser.describe(logged(sign), examples=["lucid-node treasury sign move.order --by ledger"])
     parser.add_argument("file", metavar="FILE", help="the order")
     parser.add_argument(
         "--by",
@@ -294,7 +294,7 @@ def _define_sign(parser: CommandParser) -> None:
 
 def _define_send(parser: CommandParser) -> None:
     parser.describe(
-        send, "Repeat it to continue an interrupted order.", examples=["lucid-node treasury send move.order"]
+        logged(send), "Repeat it to continue an interrupted order.", examples=["lucid-node treasury send move.order"]
     )
     parser.add_argument("file", metavar="FILE", nargs="+", help="the order; copies with one signature each are merged")
 

@@ -11,7 +11,7 @@ from node.amounts import TRX, format_amount
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.money import wallet_multisig
 from node.commands.money.payout_requests import explain_requests
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
@@ -71,13 +71,15 @@ def add_commands(parser: CommandParser) -> None:
 
 
 def _define_keys(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node wallet keys"])
+    parser.describe(not_logged(show), examples=["lucid-node wallet keys"])
     parser.add_command("new", "generate a key in a PKCS#11 token", _define_keys_new)
 
 
 def _define_keys_new(parser: CommandParser) -> None:
     parser.describe(
-        new, "The key cannot be copied out of the token.", examples=["lucid-node wallet keys new --in pkcs11:treasury"]
+        logged(new),
+        "The key cannot be copied out of the token.",
+        examples=["lucid-node wallet keys new --in pkcs11:treasury"],
     )
     parser.add_argument(
         "--in",
@@ -269,7 +271,7 @@ def _add_order_options(parser: CommandParser) -> None:
 def define_withdraw(parser: CommandParser) -> None:
     """Define `lucid-node withdraw`."""
     parser.describe(
-        withdraw,
+        logged(withdraw),
         "Shows the fee and asks for confirmation. Fees are paid in TRX; if the account has too little, "
         "the command shows how much to send and where.",
         examples=[
@@ -290,7 +292,7 @@ def define_withdraw(parser: CommandParser) -> None:
 def define_wallet(parser: CommandParser) -> None:
     """Define `lucid-node wallet`."""
     parser.describe(
-        wallet,
+        not_logged(wallet),
         "Without a subcommand, shows the account's balances and the current fee for sending USDT.",
         examples=["lucid-node wallet"],
     )
@@ -304,7 +306,9 @@ def define_wallet(parser: CommandParser) -> None:
 
 def _define_stake(parser: CommandParser) -> None:
     parser.describe(
-        stake, "Shows how much the stake saves and asks for confirmation.", examples=["lucid-node wallet stake 500"]
+        logged(stake),
+        "Shows how much the stake saves and asks for confirmation.",
+        examples=["lucid-node wallet stake 500"],
     )
     parser.add_argument(
         "amount", metavar="TRX", type=partial(value_parsers.dollars, unit="trx"), help="the amount to stake"
@@ -313,7 +317,7 @@ def _define_stake(parser: CommandParser) -> None:
 
 
 def _define_unstake(parser: CommandParser) -> None:
-    parser.describe(unstake, examples=["lucid-node wallet unstake all"])
+    parser.describe(logged(unstake), examples=["lucid-node wallet unstake all"])
     parser.add_argument(
         "amount",
         metavar="TRX",
@@ -324,12 +328,12 @@ def _define_unstake(parser: CommandParser) -> None:
 
 
 def _define_claim(parser: CommandParser) -> None:
-    parser.describe(claim, examples=["lucid-node wallet claim"])
+    parser.describe(logged(claim), examples=["lucid-node wallet claim"])
     _add_order_options(parser)
 
 
 def _define_lend(parser: CommandParser) -> None:
-    parser.describe(lend, examples=["lucid-node wallet lend 100 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.describe(logged(lend), examples=["lucid-node wallet lend 100 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
     parser.add_argument(
         "amount", metavar="TRX", type=partial(value_parsers.dollars, unit="trx"), help="the amount of staked TRX"
     )

@@ -5,7 +5,7 @@ import argparse
 from consensus.ids import Address
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -131,12 +131,12 @@ def add_commands(parser: CommandParser) -> None:
 
 
 def _define_read(parser: CommandParser) -> None:
-    parser.describe(explain, examples=["lucid-node wallet read change.json"])
+    parser.describe(not_logged(explain), examples=["lucid-node wallet read change.json"])
     _add_transaction(parser)
 
 
 def _define_sign(parser: CommandParser) -> None:
-    parser.describe(sign, examples=["lucid-node wallet sign change.json --by ledger"])
+    parser.describe(logged(sign), examples=["lucid-node wallet sign change.json --by ledger"])
     _add_transaction(parser)
     parser.add_argument(
         "--by",
@@ -148,13 +148,15 @@ def _define_sign(parser: CommandParser) -> None:
 
 
 def _define_send(parser: CommandParser) -> None:
-    parser.describe(send, examples=["lucid-node wallet send change.json"])
+    parser.describe(logged(send), examples=["lucid-node wallet send change.json"])
     _add_transaction(parser)
     add_yes(parser)
 
 
 def _define_signers(parser: CommandParser) -> None:
-    parser.describe(signers, "Exits with 1 if they differ.", examples=["lucid-node wallet signers --out change.json"])
+    parser.describe(
+        logged(signers), "Exits with 1 if they differ.", examples=["lucid-node wallet signers --out change.json"]
+    )
     parser.add_argument(
         "--out", metavar="FILE", help="write the transaction that changes the signers; two current signers must sign it"
     )

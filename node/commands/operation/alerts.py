@@ -8,7 +8,7 @@ from typing import Final
 from node.alerts import StoredAlert, load_alerts
 from node.alerts.channels import AlertChannel, alert_to_json, channels_of, send_test_alert
 from node.alerts.state import load_health_state
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
@@ -86,7 +86,7 @@ def _line(one: StoredAlert) -> str:
 def define_alerts(parser: CommandParser) -> None:
     """Define `lucid-node alerts`."""
     parser.describe(
-        alerts,
+        not_logged(alerts),
         "A running node checks its health every five minutes, and sends alerts to the file and the webhook that are "
         "set under [alerts] in config.toml.",
         examples=["lucid-node alerts"],
@@ -96,8 +96,8 @@ def define_alerts(parser: CommandParser) -> None:
 
 
 def _define_test(parser: CommandParser) -> None:
-    parser.describe(test, "Exits with 3 if a delivery fails.", examples=["lucid-node alerts test"])
+    parser.describe(logged(test), "Exits with 3 if a delivery fails.", examples=["lucid-node alerts test"])
 
 
 def _define_rules(parser: CommandParser) -> None:
-    parser.describe(rules, examples=["lucid-node alerts rules"])
+    parser.describe(not_logged(rules), examples=["lucid-node alerts rules"])

@@ -9,7 +9,7 @@ from consensus.history.checkpoint_sync import (
 from consensus.history.proof import HEADER_ALONE
 from node.commands.epochs import epoch_formatter
 from node.commands.library.finality_text import describe_trust, plain_statement
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, shell_word, size
 from node.exits import DONE, UnavailableError
 from node.files.output_files import output
@@ -126,12 +126,12 @@ def define_checkpoint(parser: CommandParser) -> None:
 
 
 def _define_save(parser: CommandParser) -> None:
-    parser.describe(save, examples=["lucid-node checkpoint save club.checkpoint"])
+    parser.describe(logged(save), examples=["lucid-node checkpoint save club.checkpoint"])
     parser.add_argument("file", metavar="FILE", nargs="?", help="the file to write (default: NETWORK-EPOCH.checkpoint)")
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node checkpoint show club.checkpoint"])
+    parser.describe(not_logged(show), examples=["lucid-node checkpoint show club.checkpoint"])
     parser.add_argument("file", metavar="FILE", help="the checkpoint file")
     parser.add_argument(
         "--network", metavar="FILE", help="the network file (default: the network that this node has joined)"
@@ -143,7 +143,7 @@ def _define_show(parser: CommandParser) -> None:
 
 def _define_load(parser: CommandParser) -> None:
     parser.describe(
-        load_file,
+        logged(load_file),
         "Stop the node first. Its keys and sessions are kept.",
         examples=["lucid-node checkpoint load club.checkpoint"],
     )

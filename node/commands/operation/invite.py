@@ -3,7 +3,7 @@
 import argparse
 from typing import Final
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.commands.qr import render_qr
 from node.console import Console
 from node.control.client import NoDaemonError, ask
@@ -61,7 +61,7 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_invite(parser: CommandParser) -> None:
     """Define `lucid-node network invite`."""
     parser.describe(
-        invite,
+        logged(invite),
         "Any member can invite. The link names this node and up to two other members, and the new node fetches the "
         f"network file from them over Tor. {_LIFETIME} A terminal also shows the link as a QR code.",
         examples=["lucid-node network invite"],

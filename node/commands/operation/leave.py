@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -100,7 +100,7 @@ def _verdict(result: LeaveResult) -> Iterator[str]:
 def define_leave(parser: CommandParser) -> None:
     """Define `lucid-node leave`."""
     parser.describe(
-        leave,
+        logged(leave),
         "Transfers the replicas that this node stores to other nodes, "
         "and waits until it is safe to switch the node off.",
         examples=["lucid-node leave", "lucid-node leave --no-wait"],

@@ -9,7 +9,7 @@ from node import value_parsers
 from node.admin_log.entries import OUTCOMES, AdminEntry
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
-from node.commands.options import SESSION_HELP, CommandParser
+from node.commands.options import SESSION_HELP, CommandParser, not_logged
 from node.console import Console, format_count, format_time
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
@@ -74,7 +74,7 @@ def export_entries(args: argparse.Namespace, home: Home, console: Console) -> in
 def define_log(parser: CommandParser) -> None:
     """Define `lucid-node log`."""
     parser.describe(
-        list_entries,
+        not_logged(list_entries),
         "Lists who watched, exported or changed something through the web UI, the API or the command line, and who "
         f"failed to sign in. A terminal shows the newest {TERMINAL_ROWS} entries; a pipe and `--json` get all of them. "
         "Dates are in UTC. `lucid-node verify log` checks the log's signatures.",
@@ -99,7 +99,7 @@ def define_log(parser: CommandParser) -> None:
 
 def _define_export(parser: CommandParser) -> None:
     parser.describe(
-        export_entries,
+        not_logged(export_entries),
         "Writes every entry with its hash and signature, so that `lucid-node verify FILE` can check the file anywhere. "
         "Exits with 1 if the cursor's entry is no longer in the log.",
         examples=["lucid-node log export --out log.jsonl", "lucid-node log export --cursor-file siem.cursor"],

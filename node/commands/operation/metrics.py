@@ -3,7 +3,7 @@
 import argparse
 
 from node.alerts.state import load_health_state
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE
@@ -24,7 +24,7 @@ def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_metrics(parser: CommandParser) -> None:
     """Define `lucid-node metrics`."""
     parser.describe(
-        metrics,
+        not_logged(metrics),
         "The running node also serves them on its control socket: "
         "`curl --unix-socket ~/.lucid/control http://lucid/metrics`.",
         examples=["lucid-node metrics"],

@@ -13,7 +13,7 @@ from consensus.records import pack
 from node import value_parsers
 from node.commands.money.payout_stages import announce_stages
 from node.commands.operation import upgrade, voters
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.commands.traffic_text import show_expected_traffic
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UsageError
@@ -288,7 +288,7 @@ def _define_invite(parser: CommandParser) -> None:
 
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
-        create,
+        logged(create),
         "Writes the signed network file, and joins the network unless this node belongs to another. A mainnet is for "
         "real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few "
         "seconds.",
@@ -348,7 +348,7 @@ def _define_create(parser: CommandParser) -> None:
 
 def _define_join(parser: CommandParser) -> None:
     parser.describe(
-        join,
+        logged(join),
         "A data directory can join only one network, and stays in it permanently. With an invitation, the network "
         "file is fetched over Tor from the members that it names. A member that has lost contact with the others can "
         "join again with a new invitation to learn their addresses.",
@@ -371,12 +371,12 @@ def _add_replicas_option(parser: CommandParser) -> None:
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show, examples=["lucid-node network show club.network"])
+    parser.describe(not_logged(show), examples=["lucid-node network show club.network"])
     parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)
 
 
 def _define_revise(parser: CommandParser) -> None:
-    parser.describe(revise, examples=["lucid-node network revise club.network --out club-2.network"])
+    parser.describe(logged(revise), examples=["lucid-node network revise club.network --out club-2.network"])
     parser.add_argument("file", metavar="FILE", help="the newest revision of the network file")
     parser.add_argument(
         "--bootstrap", metavar="MULTIADDR", nargs="+", action="extend", help=f"{_BOOTSTRAP_HELP} (default: unchanged)"
@@ -385,5 +385,5 @@ def _define_revise(parser: CommandParser) -> None:
 
 
 def _define_update(parser: CommandParser) -> None:
-    parser.describe(update, examples=["lucid-node network update club-2.network"])
+    parser.describe(logged(update), examples=["lucid-node network update club-2.network"])
     parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)

@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, format_time
 from node.exits import DONE
 from node.home.data_directory import Home
@@ -43,14 +43,16 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_onion(parser: CommandParser) -> None:
     """Define `lucid-node onion`."""
     parser.describe(
-        show, "Without a subcommand, shows the current onion address and its age.", examples=["lucid-node onion"]
+        not_logged(show),
+        "Without a subcommand, shows the current onion address and its age.",
+        examples=["lucid-node onion"],
     )
     parser.add_command("rotate", "move this node to a new onion address", _define_rotate)
 
 
 def _define_rotate(parser: CommandParser) -> None:
     parser.describe(
-        rotate,
+        logged(rotate),
         "The peer directory announces the new address, and the old one keeps working for 14 days. This can take "
         "several minutes. To rotate automatically, set `rotate_days` under [tor] in config.toml; "
         "that does not apply to a node that the network file lists as a bootstrap node.",

@@ -5,7 +5,7 @@ from functools import partial
 
 from node import value_parsers
 from node.alerts.weekly_report import report_lines
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count
 from node.exits import DONE
 from node.health.report_data import collect_report_data
@@ -25,7 +25,9 @@ def report(args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_report(parser: CommandParser) -> None:
     """Define `lucid-node report`."""
     parser.describe(
-        report, "The report also lists anything that needs your attention.", examples=["lucid-node report --days 30"]
+        not_logged(report),
+        "The report also lists anything that needs your attention.",
+        examples=["lucid-node report --days 30"],
     )
     parser.add_argument(
         "--days",

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from node.commands.operation.web import invite
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console
 from node.daemon.runner import run_node
 from node.daemon.standalone import StandaloneDaemon
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 def define_run(parser: CommandParser) -> None:
     """Define `lucid-node run`."""
     parser.describe(
-        run,
+        logged(run),
         "Starts the daemon and takes part in the network that this node has joined. "
         "Without a network it runs standalone: it serves the web UI, keeps sessions on this disk, and connects "
         "as soon as you join a network. "

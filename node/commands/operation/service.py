@@ -6,7 +6,7 @@ from node.appliance import firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
 from node.commands.installation import completion
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console
 from node.exits import DONE, NO, UnavailableError
 from node.home.data_directory import Home
@@ -84,7 +84,7 @@ def define_service(parser: CommandParser) -> None:
 
 def _define_install(parser: CommandParser) -> None:
     parser.describe(
-        install,
+        logged(install),
         "The node then starts on every boot, standalone until it joins a network. "
         "Requires root, except with `--print`.",
         examples=["lucid-node service install", "lucid-node service install --print"],
@@ -96,12 +96,14 @@ def _define_install(parser: CommandParser) -> None:
 
 
 def _define_status(parser: CommandParser) -> None:
-    parser.describe(status, "Exits with 1 unless the service is running.", examples=["lucid-node service status"])
+    parser.describe(
+        not_logged(status), "Exits with 1 unless the service is running.", examples=["lucid-node service status"]
+    )
 
 
 def _define_uninstall(parser: CommandParser) -> None:
     parser.describe(
-        uninstall,
+        logged(uninstall),
         "The data directory is kept. To remove a program that was installed from a checkout, "
         "run `./lucid uninstall` there.",
         examples=["lucid-node service uninstall"],

@@ -12,7 +12,7 @@ from typing import Final
 from node import value_parsers
 from node.appliance import service
 from node.appliance.installed_versions import Versions
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -169,12 +169,12 @@ def define_update(parser: CommandParser) -> None:
 
 
 def _define_status(parser: CommandParser) -> None:
-    parser.describe(status, examples=["lucid-node update status"])
+    parser.describe(not_logged(status), examples=["lucid-node update status"])
 
 
 def _define_follow(parser: CommandParser) -> None:
     parser.describe(
-        follow,
+        logged(follow),
         "Requires root. Releases arrive in a staged rollout, and a version that fails its health check is rolled back.",
         examples=["lucid-node update follow /srv/releases --root root.json"],
     )
@@ -189,16 +189,18 @@ def _define_follow(parser: CommandParser) -> None:
 
 
 def _define_check(parser: CommandParser) -> None:
-    parser.describe(check, examples=["lucid-node update check"])
+    parser.describe(logged(check), examples=["lucid-node update check"])
 
 
 def _define_now(parser: CommandParser) -> None:
-    parser.describe(now, "Exits with 1 if that release is not running afterwards.", examples=["lucid-node update now"])
+    parser.describe(
+        logged(now), "Exits with 1 if that release is not running afterwards.", examples=["lucid-node update now"]
+    )
 
 
 def _define_pin(parser: CommandParser) -> None:
     parser.describe(
-        pin, "Exits with 1 if that version is not running afterwards.", examples=["lucid-node update pin 0.1.0"]
+        logged(pin), "Exits with 1 if that version is not running afterwards.", examples=["lucid-node update pin 0.1.0"]
     )
     parser.add_argument(
         "version", metavar="VERSION", nargs="?", help="the version to stay on (default: the running version)"
@@ -206,9 +208,11 @@ def _define_pin(parser: CommandParser) -> None:
 
 
 def _define_unpin(parser: CommandParser) -> None:
-    parser.describe(unpin, examples=["lucid-node update unpin"])
+    parser.describe(logged(unpin), examples=["lucid-node update unpin"])
 
 
 def _define_run(parser: CommandParser) -> None:
-    parser.describe(run, "This is the command that lucid-update.service runs.", examples=["lucid-node update run"])
+    parser.describe(
+        not_logged(run), "This is the command that lucid-update.service runs.", examples=["lucid-node update run"]
+    )
     _add_health_period(parser)

@@ -4,7 +4,7 @@ import argparse
 
 from node import value_parsers
 from node.commands.confirming import add_yes
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_time, shell_word
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, NO, CommandError
@@ -53,7 +53,7 @@ def announce_adoption(home: Home, held: NetworkTerms, terms: NetworkTerms, conso
 def define_upgrade(parser: CommandParser) -> None:
     """Define `lucid-node network upgrade`."""
     parser.describe(
-        upgrade,
+        logged(upgrade),
         "Under rules 1, a small network stops without its founder. Only the founder can sign the revision that adopts "
         "rules 2, and every member must install it with `lucid-node network update FILE` before it takes effect. "
         "Existing proofs stay valid.",

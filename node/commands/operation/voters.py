@@ -5,7 +5,7 @@ from typing import Final
 
 from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count
 from node.control.client import ask
 from node.exits import DONE, NO
@@ -152,7 +152,7 @@ def add_commands(parser: CommandParser) -> None:
 
 def _define_members(parser: CommandParser) -> None:
     parser.describe(
-        members,
+        not_logged(members),
         "Also shows the quorum, and how many voters may be offline or dishonest. The node must be running.",
         examples=["lucid-node network members"],
     )
@@ -160,7 +160,7 @@ def _define_members(parser: CommandParser) -> None:
 
 def _define_admit(parser: CommandParser) -> None:
     parser.describe(
-        admit,
+        logged(admit),
         "A node is admitted once two thirds of the voters have run this command for it. "
         "Ask its operator for its ID, which `lucid-node status` shows: anyone can appear in the list of members.",
         examples=["lucid-node network admit 3f9a61c2e07b 8d04b7e1a95c"],
@@ -170,7 +170,7 @@ def _define_admit(parser: CommandParser) -> None:
 
 def _define_dismiss(parser: CommandParser) -> None:
     parser.describe(
-        dismiss,
+        logged(dismiss),
         "A node is dismissed once two thirds of the voters have run this command for it. "
         "The voters can admit it again later.",
         _DISMISSAL,
@@ -193,7 +193,7 @@ def _add_endorsement_arguments(parser: CommandParser, count: int | str) -> None:
 
 def _define_resume(parser: CommandParser) -> None:
     parser.describe(
-        resume_voting,
+        logged(resume_voting),
         "A restored voter has forgotten its votes, so it waits until enough other voters have signed on its chain. "
         "Use this only if those voters will never return. If the node's chain is missing blocks that it once helped to "
         "finalise, voting can finalise a second history and get the node expelled.",

@@ -5,7 +5,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
@@ -152,7 +152,7 @@ def define_web(parser: CommandParser) -> None:
 
 def _define_link(parser: CommandParser) -> None:
     parser.describe(
-        link, "The link signs in one browser and is valid for 15 minutes.", examples=["lucid-node web link"]
+        logged(link), "The link signs in one browser and is valid for 15 minutes.", examples=["lucid-node web link"]
     )
     parser.add_argument(
         "--role", choices=ROLES, default="operator", help="the role to sign in with (default: operator)"
@@ -169,7 +169,7 @@ def _define_account(parser: CommandParser) -> None:
 
 
 def _define_account_add(parser: CommandParser) -> None:
-    parser.describe(add_account, examples=["lucid-node web account add ann --role auditor"])
+    parser.describe(logged(add_account), examples=["lucid-node web account add ann --role auditor"])
     parser.add_argument("name", metavar="NAME", help="the account name: letters a to z, digits, dots and hyphens")
     parser.add_argument("--role", choices=ROLES, default="observer", help="the account's role (default: observer)")
     parser.add_argument(
@@ -180,13 +180,13 @@ def _define_account_add(parser: CommandParser) -> None:
 
 
 def _define_account_remove(parser: CommandParser) -> None:
-    parser.describe(remove_account, examples=["lucid-node web account remove ann"])
+    parser.describe(logged(remove_account), examples=["lucid-node web account remove ann"])
     parser.add_argument("name", metavar="NAME", help="the account name, as `web account list` shows it")
 
 
 def _define_account_recovery(parser: CommandParser) -> None:
     parser.describe(
-        new_recovery_codes,
+        logged(new_recovery_codes),
         "The account's earlier recovery codes stop working. Signing in still requires the passphrase.",
         examples=["lucid-node web account recovery-codes ann"],
     )
@@ -194,7 +194,7 @@ def _define_account_recovery(parser: CommandParser) -> None:
 
 
 def _define_account_list(parser: CommandParser) -> None:
-    parser.describe(list_accounts, examples=["lucid-node web account list"])
+    parser.describe(not_logged(list_accounts), examples=["lucid-node web account list"])
 
 
 def _define_token(parser: CommandParser) -> None:
@@ -205,7 +205,7 @@ def _define_token(parser: CommandParser) -> None:
 
 def _define_token_add(parser: CommandParser) -> None:
     parser.describe(
-        add_token,
+        logged(add_token),
         "The token is shown only once.",
         examples=["lucid-node web token add dashboard --scope read:sessions"],
     )
@@ -220,9 +220,9 @@ def _define_token_add(parser: CommandParser) -> None:
 
 
 def _define_token_revoke(parser: CommandParser) -> None:
-    parser.describe(revoke_token, examples=["lucid-node web token revoke dashboard"])
+    parser.describe(logged(revoke_token), examples=["lucid-node web token revoke dashboard"])
     parser.add_argument("name", metavar="NAME", help="the token's name, as `web token list` shows it")
 
 
 def _define_token_list(parser: CommandParser) -> None:
-    parser.describe(list_tokens, examples=["lucid-node web token list"])
+    parser.describe(not_logged(list_tokens), examples=["lucid-node web token list"])

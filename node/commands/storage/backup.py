@@ -17,7 +17,7 @@ from node.backup.destinations.vaults import OpenedSeries, open_series, vault_nam
 from node.backup.forget import forget, unlock_destination
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
-from node.commands.options import CommandHandler, CommandParser
+from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
@@ -320,7 +320,8 @@ def _add_node(parser: CommandParser) -> None:
 def define_backup(parser: CommandParser) -> None:
     """Define `lucid-node backup`."""
     parser.describe(
-        backup,
+        # An entry for each routine backup would outdate its snapshot at once.
+        logged(backup, action=lambda args: "backup" if args.init else None),
         "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
         "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
         examples=["lucid-node backup --to /media/disk/lucid --chunks"],
@@ -345,14 +346,14 @@ def define_backup(parser: CommandParser) -> None:
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(list_snapshots, examples=["lucid-node backup list --from /media/disk/lucid"])
+    parser.describe(not_logged(list_snapshots), examples=["lucid-node backup list --from /media/disk/lucid"])
     _add_source(parser)
     _add_node(parser)
 
 
 def _define_restore(parser: CommandParser) -> None:
     parser.describe(
-        restore_snapshot,
+        logged(restore_snapshot, directory=lambda args: args.folder),
         "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
         examples=["lucid-node backup restore restored --from /media/disk/lucid"],
     )
@@ -381,7 +382,7 @@ def _define_restore(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        check_backup,
+        not_logged(check_backup),
         "Exits with 1 if the backup would not restore everything.",
         examples=["lucid-node backup check --from /media/disk/lucid"],
     )
@@ -392,7 +393,7 @@ def _define_check(parser: CommandParser) -> None:
 
 def _define_forget(parser: CommandParser) -> None:
     parser.describe(
-        forget_snapshots,
+        logged(forget_snapshots),
         "Exits with 1 if something was kept because it may hold the only record of a session.",
         examples=['lucid-node backup forget --before "90 days"'],
     )
@@ -419,7 +420,7 @@ def _define_forget(parser: CommandParser) -> None:
 
 
 def _define_unlock(parser: CommandParser) -> None:
-    parser.describe(remove_locks, "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
+    parser.describe(logged(remove_locks), "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
     _add_destination(parser, "--to")
     parser.add_argument(
         "--all", action="store_true", help="remove all locks; a backup that is still running then stops"

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from node.appliance import recovery
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, shell_word
 from node.control.client import answers
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -289,12 +289,12 @@ def define_keys(parser: CommandParser) -> None:
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(show_keys, examples=["lucid-node keys show"])
+    parser.describe(not_logged(show_keys), examples=["lucid-node keys show"])
 
 
 def _define_export(parser: CommandParser) -> None:
     parser.describe(
-        export_keys,
+        logged(export_keys),
         "The export decrypts all your recordings and lets a restored node vote again. Store the file and its "
         "passphrase separately: anyone who has both can play every recording and vote as this node.",
         "With `--passphrase-file`, the export gets the vault's passphrase unless you give `--export-passphrase-file`, "
@@ -308,7 +308,7 @@ def _define_export(parser: CommandParser) -> None:
 
 def _define_import(parser: CommandParser) -> None:
     parser.describe(
-        import_keys,
+        logged(import_keys),
         "To replace a lost machine, import the keys, then run `lucid-node network join FILE`, "
         "`lucid-node run` and `lucid-node restore --all`.",
         examples=["lucid-node keys import keys.backup"],
@@ -326,7 +326,7 @@ def _define_import(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        check_keys,
+        logged(check_keys),
         "Needs the vault's passphrase as well as the export's, because it compares the two sets of keys. "
         "Also reports an export that is too old to restore the voting keys, as those of the first release are. "
         "`doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
@@ -338,7 +338,7 @@ def _define_check(parser: CommandParser) -> None:
 
 def _define_rotate(parser: CommandParser) -> None:
     parser.describe(
-        rotate_keys,
+        logged(rotate_keys),
         "Existing recordings keep their keys. Stop the node first, and export the keys again afterwards.",
         examples=["lucid-node keys rotate"],
     )
@@ -350,7 +350,7 @@ def _define_rotate(parser: CommandParser) -> None:
 
 def _define_change_passphrase(parser: CommandParser) -> None:
     parser.describe(
-        change_vault_passphrase,
+        logged(change_vault_passphrase),
         "The keys stay the same, and existing backups and key exports still open with the old passphrase. "
         "If the old one has leaked, also run `lucid-node keys rotate`. "
         "Exits with 1 if the vault was changed but the TPM still holds the old passphrase.",
@@ -363,7 +363,7 @@ def _define_change_passphrase(parser: CommandParser) -> None:
 
 def _define_seal_tpm(parser: CommandParser) -> None:
     parser.describe(
-        seal_by_tpm,
+        logged(seal_by_tpm),
         "The node can then start without a passphrase being typed. The passphrase continues to work.",
         examples=["lucid-node keys seal-tpm"],
     )
@@ -374,7 +374,7 @@ def _define_seal_tpm(parser: CommandParser) -> None:
 
 def _define_client_auth(parser: CommandParser) -> None:
     parser.describe(
-        generate_client_key,
+        not_logged(generate_client_key),
         "The key gives access to a node's web UI or JSON-RPC through its onion service. It is printed and not stored.",
         examples=["lucid-node keys client-auth"],
     )

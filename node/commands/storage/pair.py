@@ -4,7 +4,7 @@ import argparse
 import getpass
 import sys
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_time
 from node.control.declaration import NoFields
 from node.exits import DONE, NO, UsageError
@@ -81,7 +81,7 @@ def define_pair(parser: CommandParser) -> None:
 
 def _define_offer(parser: CommandParser) -> None:
     parser.describe(
-        offer,
+        logged(offer),
         "The offer contains your master keys, encrypted with a code. It is valid for one hour and one device. "
         "On the new device, run `lucid-node init --pair FILE` and enter the code.",
         examples=["lucid-node pair offer --out offer.txt"],
@@ -93,4 +93,6 @@ def _define_offer(parser: CommandParser) -> None:
 
 
 def _define_devices(parser: CommandParser) -> None:
-    parser.describe(devices, "Exits with 1 if two devices used the same offer.", examples=["lucid-node pair devices"])
+    parser.describe(
+        not_logged(devices), "Exits with 1 if two devices used the same offer.", examples=["lucid-node pair devices"]
+    )

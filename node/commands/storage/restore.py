@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_count, size
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
@@ -123,7 +123,7 @@ def _problems(result: RestoreResult) -> Iterator[tuple[int, str]]:
 def define_restore(parser: CommandParser) -> None:
     """Define `lucid-node restore`."""
     parser.describe(
-        restore,
+        logged(restore),
         "The node must be running. Exits with 0 only if nothing is missing afterwards. "
         "To restore from a backup instead, use `lucid-node backup restore DIR`.",
         examples=["lucid-node restore --all"],

@@ -7,7 +7,7 @@ from functools import partial
 import trio
 
 from node.commands.desktop.recover import run_guarded
-from node.commands.options import CommandParser
+from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, Progress, format_count
 from node.exits import DONE, NO, UsageError
 from node.health.store_status import store_status
@@ -44,7 +44,7 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_claim_chunks(parser: CommandParser) -> None:
     """Define `lucid-node store claim-chunks`."""
     parser.describe(
-        claim_chunks,
+        logged(claim_chunks),
         "Allows this data directory to delete its recordings at that location, "
         "after a restore or a move to another disk.",
         examples=["lucid-node store claim-chunks"],
@@ -219,7 +219,7 @@ def define_store(parser: CommandParser) -> None:
 
 def _define_status(parser: CommandParser) -> None:
     parser.describe(
-        status,
+        not_logged(status),
         "Exits with 1 if a move is unfinished, or the cluster is unreachable or is missing this node's records.",
         examples=["lucid-node store status"],
     )
@@ -227,7 +227,7 @@ def _define_status(parser: CommandParser) -> None:
 
 def _define_move(parser: CommandParser) -> None:
     parser.describe(
-        move,
+        logged(move),
         "Without options, resumes an interrupted move.",
         examples=[
             'lucid-node store move --to "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"',
@@ -244,13 +244,13 @@ def _define_move(parser: CommandParser) -> None:
 
 
 def _define_adopt(parser: CommandParser) -> None:
-    parser.describe(adopt, examples=['lucid-node store adopt "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.describe(logged(adopt), examples=['lucid-node store adopt "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
     parser.add_argument("url", metavar="URL", nargs="?", help=f"{_URL_HELP} (default: store.at in config.toml)")
     _add_password(parser)
 
 
 def _define_drop(parser: CommandParser) -> None:
-    parser.describe(drop, examples=['lucid-node store drop "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.describe(logged(drop), examples=['lucid-node store drop "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
     parser.add_argument("url", metavar="URL", help=_URL_HELP)
     parser.add_argument(
         "--force", action="store_true", help="also remove records that were not moved back to any data directory"
@@ -259,7 +259,7 @@ def _define_drop(parser: CommandParser) -> None:
 
 
 def _define_cluster(parser: CommandParser) -> None:
-    parser.describe(cluster, examples=["lucid-node store cluster mongodb://127.0.0.1:27017/lucid"])
+    parser.describe(logged(cluster), examples=["lucid-node store cluster mongodb://127.0.0.1:27017/lucid"])
     parser.add_argument("url", metavar="URL", help="a mongos, such as mongodb://127.0.0.1:27017/DATABASE")
     parser.add_argument("--apply", action="store_true", help="run the commands as well")
     _add_password(parser)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recording.recorder import Recorder
-from node.sharing.calls import DeskArguments, DeskResult, DesktopRow, ListedGuestRow
+from node.sharing.calls import DESK_VERBS, DeskArguments, DeskResult, DesktopRow, ListedGuestRow
 from node.sharing.connections.confirmations import Confirmations
 from node.sharing.connections.guest_list import ENDED, ListedGuest
 from node.sharing.connections.guest_rights import Level
@@ -25,7 +25,6 @@ from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-COMMANDS: Final = ("admit", "refuse", "allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
 REFUSED: Final = "the owner of the desktop has not admitted you"
 
@@ -83,7 +82,7 @@ def command_from_args(args: DeskArguments) -> HostCommand:
     """Build a command from the arguments of a daemon call. Raises UsageError."""
     rights = args.get("rights", [])
     levels = [args["level"]] if "level" in args else []
-    checks = ("do", [args["do"]], COMMANDS), ("rights", rights, RIGHT_NAMES), ("level", levels, tuple(Level))
+    checks = ("do", [args["do"]], DESK_VERBS), ("rights", rights, RIGHT_NAMES), ("level", levels, tuple(Level))
     for name, words, choices in checks:
         if wrong := [word for word in words if word not in choices]:
             raise UsageError(f"invalid value {wrong[0][:40]!r} for {name}: choose from {', '.join(choices)}")

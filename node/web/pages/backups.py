@@ -17,6 +17,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 from pipeline.clock import wall_ms
 
 router: Final = APIRouter()
@@ -48,7 +49,7 @@ def backups(home: Home) -> _BackupsView:
     }
 
 
-@router.get("/backups")
+@router.get("/backups", dependencies=[NOT_LOGGED])
 async def show_backups(request: Request, ask: DaemonClientDep) -> Response:
     """Show the backups. While a job runs, the page reloads until it can show the result."""
     values = await ask.run_in_thread(backups)
@@ -58,7 +59,7 @@ async def show_backups(request: Request, ask: DaemonClientDep) -> Response:
     return answer
 
 
-@router.post("/backups", dependencies=[needs(Scope.OPERATE)])
+@router.post("/backups", dependencies=[needs(Scope.OPERATE), logs("start job", "backup", "drill")])
 async def start_job(ask: DaemonClientDep, sent: Form) -> Response:
     """Start a backup or a restore test."""
     await ask(BACKUPS, BackupsArguments(do=sent["do"]))

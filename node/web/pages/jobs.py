@@ -21,48 +21,49 @@ from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.policies import policy_names, policy_path
 from node.web.pages.remote import listed_guests, render_remote
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 from pipeline.proofs.rights import CONTROL
 
 router: Final = APIRouter(prefix="/remote", dependencies=[needs(Scope.OPERATE), requires_login])
 
 
-@router.get("/record")
+@router.get("/record", dependencies=[NOT_LOGGED])
 async def show_record_form(request: Request, ask: DaemonClientDep) -> Response:
     """Show the form that starts a recording."""
     return await _render_form(request, ask, RECORD, {})
 
 
-@router.get("/share")
+@router.get("/share", dependencies=[NOT_LOGGED])
 async def show_share_form(request: Request, ask: DaemonClientDep) -> Response:
     """Show the form that shares a desktop."""
     return await _render_form(request, ask, SHARE, {})
 
 
-@router.get("/connect")
+@router.get("/connect", dependencies=[NOT_LOGGED])
 async def show_connect_form(request: Request, ask: DaemonClientDep) -> Response:
     """Show the form that connects to another desktop."""
     return await _render_form(request, ask, CONNECT, {})
 
 
-@router.post("/record")
+@router.post("/record", dependencies=[logs("start recording")])
 async def start_recording(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Start recording the node's display."""
     return await _start(request, ask, RECORD, sent)
 
 
-@router.post("/share")
+@router.post("/share", dependencies=[logs("start sharing")])
 async def start_sharing(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Start sharing the node's display or a fresh desktop."""
     return await _start(request, ask, SHARE, sent)
 
 
-@router.post("/connect")
+@router.post("/connect", dependencies=[logs("connect to desktop")])
 async def connect_to_desktop(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Connect to the desktop of a link or an invitation."""
     return await _start(request, ask, CONNECT, sent)
 
 
-@router.post("/recording")
+@router.post("/recording", dependencies=[logs("control recording", PAUSE, RESUME, "stop")])
 async def control_recording(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Pause, resume or stop a recording, even one that was started in a terminal."""
     journals = ask.home.journals
@@ -80,7 +81,7 @@ async def control_recording(request: Request, ask: DaemonClientDep, sent: Form) 
     return see_other("/remote")
 
 
-@router.post("/job")
+@router.post("/job", dependencies=[logs("end job", "stop", "dismiss")])
 async def end_job(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Stop a job, or remove the notice of one that has ended."""
     try:

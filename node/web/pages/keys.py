@@ -25,6 +25,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import restart_page, see_other
+from node.web.request_log import logs
 
 router: Final = APIRouter()
 
@@ -48,7 +49,13 @@ async def _check_repeated_passphrase(sent: Form) -> None:
 
 @router.post(
     "/keys/export",
-    dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_check_repeated_passphrase), requires_totp],
+    dependencies=[
+        needs(Scope.OPERATE),
+        needs(Scope.WATCH),
+        Depends(_check_repeated_passphrase),
+        requires_totp,
+        logs("export keys"),
+    ],
 )
 async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
     """Download the keys, encrypted with the given passphrase. They can decrypt every recording."""
@@ -61,7 +68,7 @@ async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
     return Response(b64decode(made["export"]), media_type="application/octet-stream", headers=headers)
 
 
-@router.post("/keys/drill", dependencies=[needs(Scope.OPERATE)])
+@router.post("/keys/drill", dependencies=[needs(Scope.OPERATE), logs("check keys")])
 async def check_keys(ask: DaemonClientDep, sent: Form) -> Response:
     """Test a key export against this node's recordings. Only the result is stored."""
     await ask.with_file(
@@ -70,7 +77,7 @@ async def check_keys(ask: DaemonClientDep, sent: Form) -> Response:
     return see_other("/keys#drill")
 
 
-@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp])
+@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp, logs("rotate keys")])
 async def rotate_keys(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Rotate the master key or the account key, given the vault's passphrase."""
     await ask(ROTATE_KEYS, RotateKeysArguments(passphrase=sent["passphrase"], account=sent["what"] == "account"))

@@ -16,6 +16,7 @@ from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.log_api import JSON_LINES
 from node.web.rendering import page
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.sessions import selection
 
 PAGE: Final = 100
@@ -34,7 +35,7 @@ def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[s
     return {**search_log(home.admin_log, query, PAGE, before), "wrong": ""}
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_log(
     request: Request, ask: DaemonClientDep, before: Annotated[int | None, Query(ge=1)] = None, verify: bool = False
 ) -> Response:
@@ -46,7 +47,7 @@ async def show_log(
     return page(request, "log.html", values, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
 
 
-@router.get("/export")
+@router.get("/export", dependencies=[logs("download log")])
 async def download_log(ask: DaemonClientDep) -> Response:
     """Download the whole log as JSON Lines."""
     export = await ask.run_in_thread(lambda home: export_log(home.admin_log))

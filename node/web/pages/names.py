@@ -12,6 +12,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other
+from node.web.request_log import logs
 
 router: Final = APIRouter()
 _OWN_PAGE: Final = re.compile(r"(/[a-z0-9]+)+")
@@ -21,7 +22,7 @@ def _set_name(home: Home, node: str, text: str) -> None:
     PeerNames(home.names).set(node, text)
 
 
-@router.post("/names", dependencies=[needs(Scope.OPERATE)])
+@router.post("/names", dependencies=[needs(Scope.OPERATE), logs("name node")])
 async def name_node(ask: DaemonClientDep, sent: Form) -> Response:
     """Set or remove a name, and return to the page that showed the form."""
     await ask.run_in_thread(_set_name, sent["node"], sent["name"])

@@ -20,6 +20,7 @@ from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.forms import form_page
 from node.web.settings.network import standalone_values
 
@@ -61,7 +62,7 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
     return joined.terms.genesis.name
 
 
-@router.get("/network")
+@router.get("/network", dependencies=[NOT_LOGGED])
 async def show_network(request: Request, ask: DaemonClientDep, who: Authenticated) -> Response:
     """Show the network. Without one, an operator gets the forms that create or join one."""
     if ask.home.network.exists():
@@ -71,7 +72,7 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
     return page(request, "no_network.html")
 
 
-@router.post("/join", dependencies=[needs(Scope.OPERATE)])
+@router.post("/join", dependencies=[needs(Scope.OPERATE), logs("join from form")])
 async def join_from_form(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Join a network with an invitation or a network file. The daemon notices it and restarts.
 

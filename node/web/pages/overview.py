@@ -19,13 +19,14 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
 from node.web.pages.diagnosis import Diagnoses
 from node.web.rendering import page
+from node.web.request_log import NOT_LOGGED
 
 router: Final = APIRouter()
 UNKNOWN: Final[Mapping[str, object]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
 """Defaults for the fields that only a running daemon reports."""
 
 
-@router.get("/")
+@router.get("/", dependencies=[NOT_LOGGED])
 async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     """Show the overview. Browsers send Cache-Control when the user reloads a page, which repeats all checks."""
     period = request.query_params.get("period", "day")
@@ -34,7 +35,7 @@ async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     return page(request, "overview.html", values)
 
 
-@router.get("/history")
+@router.get("/history", dependencies=[NOT_LOGGED])
 async def show_history(request: Request, ask: DaemonClientDep, period: str = "day") -> Response:
     """Show the values of the charts as a table."""
     return page(request, "history.html", history=await ask.run_in_thread(charts_of, period))

@@ -28,6 +28,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import logs
 from pipeline import durable
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.proofs.policy import extract_policy, policy_digest, verify_policy
@@ -170,7 +171,7 @@ def policy_path(home: Home, name: str) -> Path:
     return path
 
 
-@router.post("", dependencies=[needs(Scope.OPERATE)])
+@router.post("", dependencies=[needs(Scope.OPERATE), logs("create")])
 async def create(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Create a policy. Errors are shown above the form, which keeps its values."""
     try:
@@ -180,14 +181,14 @@ async def create(request: Request, ask: DaemonClientDep, sent: Form) -> Response
     return see_other(f"/policies#{quote(clean(line(sent['name'])))}")
 
 
-@router.post("/remove", dependencies=[needs(Scope.OPERATE)])
+@router.post("/remove", dependencies=[needs(Scope.OPERATE), logs("remove")])
 async def remove(ask: DaemonClientDep, sent: Form) -> Response:
     """Remove a policy file. Sessions that used it keep a copy in their records."""
     (await ask.run_in_thread(policy_path, sent["name"])).unlink(missing_ok=True)
     return see_other("/policies")
 
 
-@router.get("/{name}")
+@router.get("/{name}", dependencies=[logs("fetch")])
 async def fetch(ask: DaemonClientDep, name: str) -> Response:
     """Download a policy file."""
     path = await ask.run_in_thread(policy_path, name.removesuffix(SUFFIX))

@@ -15,6 +15,7 @@ from node.web.accounts import Scope
 from node.web.auth import check_totp_if_remote, may_be_remote, needs, requires_login
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page
+from node.web.request_log import NOT_LOGGED, logs
 
 LAST_PAGE_S: Final = 1.0
 """The time a browser gets to load the last page's style sheet."""
@@ -31,13 +32,13 @@ async def _require_local_user(request: Request) -> None:
 router: Final = APIRouter(dependencies=[needs(Scope.OPERATE), requires_login, Depends(_require_local_user)])
 
 
-@router.get("/quit")
+@router.get("/quit", dependencies=[NOT_LOGGED])
 async def show_quit(request: Request) -> Response:
     """Explain what quitting does."""
     return page(request, "quit.html", is_done=False, needs_code=may_be_remote(request))
 
 
-@router.post("/quit")
+@router.post("/quit", dependencies=[logs("quit node")])
 async def quit_node(request: Request, ask: DaemonClientDep) -> Response:
     """Stop the daemon, and with it this process, once the response has been sent."""
     await check_totp_if_remote(request)  # the client chooses the Host header

@@ -13,18 +13,19 @@ from node.home.data_directory import Home
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
-from node.sharing.calls import DESK, DESKS, DeskArguments, DesktopRow, ListedGuestRow
+from node.sharing.calls import DESK, DESK_VERBS, DESKS, DeskArguments, DesktopRow, ListedGuestRow
 from node.sharing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, may_be_remote, needs, still_has_scope
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs, viewed_session
 
 router: Final = APIRouter()
 FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 
 
-@router.get("/remote")
+@router.get("/remote", dependencies=[NOT_LOGGED])
 async def remote(request: Request, ask: DaemonClientDep) -> Response:
     """Show all running recordings, shared desktops and visits."""
     return await render_remote(request, ask)
@@ -75,7 +76,9 @@ def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:
     }
 
 
-@router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
+@router.get(
+    "/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH), logs("watch live", once_per=viewed_session)]
+)
 async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -> Response:
     """Stream the desktop as it is being recorded."""
     if not FULL_ID.fullmatch(session):
@@ -93,7 +96,7 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
     return StreamingResponse(parts(), media_type="video/mp4")
 
 
-@router.post("/remote", dependencies=[needs(Scope.OPERATE)])
+@router.post("/remote", dependencies=[needs(Scope.OPERATE), logs("desk", *DESK_VERBS)])
 async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Carry out the owner's command for a shared desktop, sent by a button on the page.
 

@@ -41,7 +41,7 @@ from node.web.payout_pages.payouts import payouts
 from node.web.payout_pages.payouts import router as paying
 from node.web.proofs import bundle_warnings
 from node.web.rendering import page, see_other
-from node.web.request_log import actor_of
+from node.web.request_log import NOT_LOGGED, actor_of, logs
 from node.web.session_pages.deleting import router as deleting
 from node.web.session_pages.exporting import router as exporting
 from node.web.session_pages.search import router as searching
@@ -79,18 +79,18 @@ def _plain(template: str, read_values: Callable[..., Mapping[str, object]]) -> C
 
 
 for _path, _made_of in PLAIN.items():
-    router.add_api_route(_path, _plain(*_made_of))
+    router.add_api_route(_path, _plain(*_made_of), dependencies=[NOT_LOGGED])
 for _path, _made_of in {"/earnings": ("earnings.html", earnings), "/payouts": ("payouts.html", payouts)}.items():
-    router.add_api_route(_path, _plain(*_made_of), dependencies=[needs(Scope.READ_PROOFS)])
+    router.add_api_route(_path, _plain(*_made_of), dependencies=[needs(Scope.READ_PROOFS), NOT_LOGGED])
 
 
-@router.get("/sessions")
+@router.get("/sessions", dependencies=[NOT_LOGGED])
 async def list_sessions(request: Request, ask: DaemonClientDep) -> Response:
     """List the sessions that match the filter form."""
     return page(request, "sessions.html", **await ask.run_in_thread(sessions, dict(request.query_params)))
 
 
-@router.get("/sessions/{wanted}")
+@router.get("/sessions/{wanted}", dependencies=[NOT_LOGGED])
 async def show(request: Request, ask: DaemonClientDep, who: Authenticated, wanted: str) -> Response:
     """Show one session."""
     values = await ask.run_in_thread(session, wanted)
@@ -99,7 +99,10 @@ async def show(request: Request, ask: DaemonClientDep, who: Authenticated, wante
     return page(request, "session.html", **values, links=accounts(request).proof_links(name), warnings=warnings)
 
 
-@router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])
+@router.post(
+    "/sessions/{wanted}",
+    dependencies=[needs(Scope.OPERATE), logs("annotate", "label", "note", "hold", "release", verb_alone=True)],
+)
 async def annotate(ask: DaemonClientDep, who: Authenticated, wanted: str, sent: Form) -> Response:
     """Label a session, add a note, or place or release a legal hold."""
     match sent["do"]:
@@ -116,14 +119,16 @@ async def annotate(ask: DaemonClientDep, who: Authenticated, wanted: str, sent: 
     return see_other(f"/sessions/{quote(wanted, safe='')}")
 
 
-@router.post("/governance", dependencies=[needs(Scope.OPERATE)])
+@router.post("/governance", dependencies=[needs(Scope.OPERATE), logs("cast vote")])
 async def cast_vote(ask: DaemonClientDep, sent: Form) -> Response:
     """Vote on a proposal."""
     await ask.run_in_thread(vote, sent["proposal"], sent["support"])
     return see_other("/governance")
 
 
-@router.post("/updates", dependencies=[needs(Scope.OPERATE), requires_totp])
+@router.post(
+    "/updates", dependencies=[needs(Scope.OPERATE), requires_totp, logs("control updates", "now", "pin", "unpin")]
+)
 async def control_updates(ask: DaemonClientDep, sent: Form) -> Response:
     """Install the latest release now, pin the running version, or unpin it."""
     await ask.run_in_thread(set_preference, sent["do"])

@@ -22,12 +22,13 @@ from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 
 PATH: Final = "/payouts/requests"
 router: Final = APIRouter(prefix=PATH)
 
 
-@router.get("", dependencies=[needs(Scope.READ_PROOFS)])
+@router.get("", dependencies=[needs(Scope.READ_PROOFS), NOT_LOGGED])
 async def show_requests(request: Request, ask: DaemonClientDep) -> Response:
     """Show this node's payout address and fee share."""
     ledger = await ask.run_in_thread(ledger_mode_of)
@@ -35,21 +36,21 @@ async def show_requests(request: Request, ask: DaemonClientDep) -> Response:
     return page(request, "payout_requests.html", ledger=ledger, own=own, default_share=FEE_SHARE)
 
 
-@router.post("/address", dependencies=PAYS)
+@router.post("/address", dependencies=[*PAYS, logs("set address")])
 async def set_address(ask: DaemonClientDep, sent: Form) -> Response:
     """Request payment at another address."""
     await ask(SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=sent["to"], wait=False))
     return see_other(PATH)
 
 
-@router.post("/withdraw", dependencies=PAYS)
+@router.post("/withdraw", dependencies=[*PAYS, logs("withdraw request")])
 async def withdraw_request(ask: DaemonClientDep) -> Response:
     """Withdraw the request, so that the node's own account is paid."""
     await ask(SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=None, wait=False))
     return see_other(PATH)
 
 
-@router.post("/fee-share", dependencies=PAYS)
+@router.post("/fee-share", dependencies=[*PAYS, logs("set fee share")])
 async def set_fee_share(ask: DaemonClientDep, sent: Form) -> Response:
     """Choose how much of a payment fees may take."""
     try:

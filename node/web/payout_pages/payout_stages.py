@@ -31,6 +31,7 @@ from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 from pipeline.proofs.manifest import Signed
 
 router: Final = APIRouter(prefix="/payouts/stages")
@@ -107,13 +108,13 @@ def _install(home: Home, text: str) -> None:
         ask(home.path, RELOAD_NETWORK)
 
 
-@router.get("", dependencies=[needs(Scope.READ_PROOFS)])
+@router.get("", dependencies=[needs(Scope.READ_PROOFS), NOT_LOGGED])
 async def show_stages(request: Request, ask: DaemonClientDep) -> Response:
     """Show the payout stages, and the forms that add or install one."""
     return page(request, "payout_stages.html", **await ask.run_in_thread(_page_values))
 
 
-@router.get("/file", dependencies=[needs(Scope.OPERATE)])
+@router.get("/file", dependencies=[needs(Scope.OPERATE), logs("download network file")])
 async def download_network_file(ask: DaemonClientDep) -> Response:
     """Download the installed network file, to give it to the members."""
     signed, terms = await ask.run_in_thread(lambda home: load(home.network))
@@ -121,14 +122,14 @@ async def download_network_file(ask: DaemonClientDep) -> Response:
     return Response(text_of(signed, terms), media_type="text/plain", headers=headers)
 
 
-@router.post("/review", dependencies=[needs(Scope.PAY)])
+@router.post("/review", dependencies=[needs(Scope.PAY), logs("review payout stage")])
 async def review_payout_stage(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show how a change is understood and what it costs, and ask for confirmation."""
     review = await ask(REVIEW_STAGE, _read_change(sent))
     return page(request, "payout_stage_review.html", review=review, fields=_write_change(review["understood"]))
 
 
-@router.post("/add", dependencies=PAYS)
+@router.post("/add", dependencies=[*PAYS, logs("add payout stage")])
 async def add_payout_stage(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Start the change that the page showed. Resubmitting the form does not make it again."""
     asked = _read_change(sent)
@@ -140,7 +141,7 @@ async def add_payout_stage(request: Request, ask: DaemonClientDep, sent: Form) -
     return restart_page(request, "/payouts/stages", is_revised=True) if is_instant else see_other("/payouts/stages")
 
 
-@router.post("/read", dependencies=[needs(Scope.OPERATE)])
+@router.post("/read", dependencies=[needs(Scope.OPERATE), logs("review network file")])
 async def review_network_file(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show what an uploaded revision of the network file changes, and ask for confirmation."""
     held, signed, terms = await ask.run_in_thread(_read_revision, sent["network"])
@@ -157,7 +158,7 @@ async def review_network_file(request: Request, ask: DaemonClientDep, sent: Form
     )
 
 
-@router.post("/install", dependencies=[needs(Scope.OPERATE), requires_totp])
+@router.post("/install", dependencies=[needs(Scope.OPERATE), requires_totp, logs("install network file")])
 async def install_network_file(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Install the revision that the page showed."""
     await ask.run_in_thread(_install, sent["network"])

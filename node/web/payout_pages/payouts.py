@@ -49,6 +49,7 @@ from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import logs
 
 router: Final = APIRouter(prefix="/payouts")
 _Amount = TypeVar("_Amount")
@@ -136,7 +137,7 @@ def _read(reader: Callable[[str], _Amount], text: str) -> _Amount:
         raise UsageError(str(error)) from error
 
 
-@router.post("/prepare", dependencies=[needs(Scope.PAY)])
+@router.post("/prepare", dependencies=[needs(Scope.PAY), logs("prepare batch")])
 async def prepare_batch(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
     if not sent["month"].isdecimal():
@@ -149,7 +150,7 @@ async def prepare_batch(request: Request, ask: DaemonClientDep, sent: Form) -> R
     return see_other("/payouts")
 
 
-@router.post("/attest", dependencies=PAYS)
+@router.post("/attest", dependencies=[*PAYS, logs("attest batch")])
 async def attest_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Attest the recipients' identity checks (KYC) with the compliance key."""
     await ask.with_file(
@@ -158,28 +159,28 @@ async def attest_batch(ask: DaemonClientDep, sent: Form) -> Response:
     return see_other("/payouts")
 
 
-@router.post("/sign", dependencies=PAYS)
+@router.post("/sign", dependencies=[*PAYS, logs("sign batch")])
 async def sign_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Sign the payment batch that the page showed."""
     await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SIGN_BATCH)
     return see_other("/payouts")
 
 
-@router.post("/send", dependencies=PAYS)
+@router.post("/send", dependencies=[*PAYS, logs("send batch")])
 async def send_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
     await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, SendBatchArguments(wait=False))
     return see_other("/payouts")
 
 
-@router.post("/pause", dependencies=PAYS)
+@router.post("/pause", dependencies=[*PAYS, logs("pause payouts", "stop")])
 async def pause_payouts(ask: DaemonClientDep, sent: Form) -> Response:
     """Pause or resume all payouts."""
     await ask(PAUSE_PAYOUTS, PausePayoutsArguments(pause=sent["do"] == "stop"))
     return see_other("/payouts")
 
 
-@router.post("/withdraw", dependencies=[needs(Scope.PAY)])
+@router.post("/withdraw", dependencies=[needs(Scope.PAY), logs("preview withdrawal")])
 async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show the fee of a withdrawal and ask for confirmation."""
     order = TronOrderArguments(do="withdraw", to=sent["to"], look=True)
@@ -189,7 +190,7 @@ async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form)
     return page(request, "withdrawal.html", quote=quote, name=secrets.token_hex(16), most=accepted_fee(quote))
 
 
-@router.post("/withdraw/yes", dependencies=PAYS)
+@router.post("/withdraw/yes", dependencies=[*PAYS, logs("withdraw")])
 async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
     """Send a withdrawal, paying at most the fee that was shown. Resubmitting the form does not send it again."""
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):

@@ -13,7 +13,7 @@ from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.playback.routes import open_indexed
 from node.web.rendering import see_other
-from node.web.request_log import actor_of, add_log_details
+from node.web.request_log import actor_of, add_log_details, logs
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH)])
 _POSITION: Final = re.compile(r"(?:(?:(\d{1,5}):)?(\d{1,5}):)?(\d{1,8}(?:\.\d{1,3})?)", re.ASCII)
@@ -28,7 +28,7 @@ def parse_position(text: str) -> int:
     return round(1000 * (3600 * hours + 60 * minutes + seconds))
 
 
-@router.post("/{session}/bookmarks")
+@router.post("/{session}/bookmarks", dependencies=[logs("add bookmark")])
 async def add_bookmark(
     request: Request, ask: DaemonClientDep, who: Authenticated, session: str, sent: Form
 ) -> Response:
@@ -44,7 +44,7 @@ async def add_bookmark(
     return see_other(f"/play/{watched.session}?t={position / 1000}")
 
 
-@router.post("/{session}/bookmarks/remove")
+@router.post("/{session}/bookmarks/remove", dependencies=[logs("remove bookmark")])
 async def remove_bookmark(request: Request, ask: DaemonClientDep, session: str, sent: Form) -> Response:
     """Remove a bookmark."""
     left = await ask(REMOVE_BOOKMARK, RemoveBookmarkArguments(session=session, id=sent["bookmark"]))

@@ -21,6 +21,7 @@ from node.web.playback.sentences import Sentences
 from node.web.playback.timeline import HEIGHT, WIDTH
 from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import page
+from node.web.request_log import logs, viewed_session
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20
@@ -30,6 +31,7 @@ PIECE_BYTES: Final = 256 << 10
 GAPS_SHOWN: Final = 10
 SCREEN_COLOUR: Final = "#4d8fd6"
 """The colour of the screen's activity in light and dark mode: an image cannot use the page's colours."""
+_LOGS_VIEWING: Final = logs("watch", once_per=viewed_session)
 
 Second = Annotated[float, Query(ge=0, le=1e9)]
 First = Annotated[int | None, Query(ge=0)]
@@ -96,7 +98,7 @@ def _timeline_values(watched: PlayableRecording, localizer: Localizer) -> dict[s
     }
 
 
-@router.get("/{session}")
+@router.get("/{session}", dependencies=[_LOGS_VIEWING])
 async def player(
     request: Request, ask: DaemonClientDep, session: str, wanted: Filter, first: First = None, t: Second = 0
 ) -> Response:
@@ -115,7 +117,7 @@ async def player(
     )
 
 
-@router.get("/{session}/trail")
+@router.get("/{session}/trail", dependencies=[_LOGS_VIEWING])
 async def trail_page(
     request: Request, session: str, wanted: Filter, first: First = None, t: Second = 0, part: str = ""
 ) -> Response:
@@ -125,7 +127,7 @@ async def trail_page(
     return page(request, "trail.html", values)
 
 
-@router.get("/{session}/gaps.vtt")
+@router.get("/{session}/gaps.vtt", dependencies=[_LOGS_VIEWING])
 async def gap_captions(request: Request, session: str, part: str = "") -> Response:
     """Serve the gaps as captions, which a browser also shows in full screen and without JavaScript."""
     watched = await open_indexed(request, session, part)
@@ -148,7 +150,7 @@ def _timestamp(second: float) -> str:
     return f"{minutes // 60:02}:{minutes % 60:02}:{ms / 1000:06.3f}"
 
 
-@router.get("/{session}/activity.svg")
+@router.get("/{session}/activity.svg", dependencies=[_LOGS_VIEWING])
 async def screen_activity(request: Request, session: str, part: str = "") -> Response:
     """Serve the timeline's chart of changes on the screen. It needs the video's index, which the page does not."""
     watched = await open_indexed(request, session, part)
@@ -160,14 +162,14 @@ async def screen_activity(request: Request, session: str, part: str = "") -> Res
     return Response(chart, media_type="image/svg+xml")
 
 
-@router.get("/{session}/idle.json")
+@router.get("/{session}/idle.json", dependencies=[_LOGS_VIEWING])
 async def idle_time(request: Request, session: str, part: str = "") -> Response:
     """Serve the stretches that the player may skip, as pairs of seconds."""
     watched = await open_indexed(request, session, part)
     return JSONResponse(await trio.to_thread.run_sync(watched.idle))
 
 
-@router.get("/{session}/thumbnails.jpg")
+@router.get("/{session}/thumbnails.jpg", dependencies=[_LOGS_VIEWING])
 async def thumbnail(
     request: Request, session: str, step: Annotated[int | None, Query(ge=0, lt=THUMBNAIL_STEPS)] = None, part: str = ""
 ) -> Response:
@@ -177,7 +179,7 @@ async def thumbnail(
     return Response(picture, media_type="image/jpeg")
 
 
-@router.get("/{session}/video.mp4")
+@router.get("/{session}/video.mp4", dependencies=[_LOGS_VIEWING])
 async def video(request: Request, session: str, part: str = "") -> Response:
     """Serve the video, or a single byte range of it (RFC 9110, §14)."""
     movie = (await open_indexed(request, session, part)).movie()
@@ -199,7 +201,7 @@ async def video(request: Request, session: str, part: str = "") -> Response:
     return StreamingResponse(parts, status, headers, "video/mp4")
 
 
-@router.get("/{session}/tiles")
+@router.get("/{session}/tiles", dependencies=[_LOGS_VIEWING])
 async def tiles(
     request: Request,
     session: str,

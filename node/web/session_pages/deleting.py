@@ -11,18 +11,19 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.session import session_heading
 
 router: Final = APIRouter(dependencies=[needs(Scope.OPERATE)])
 
 
-@router.get("/sessions/{wanted}/delete")
+@router.get("/sessions/{wanted}/delete", dependencies=[NOT_LOGGED])
 async def show_deletion_plan(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Show what would be deleted, or why the session cannot be deleted."""
     return await _render_plan(request, ask, wanted)
 
 
-@router.post("/sessions/{wanted}/delete")
+@router.post("/sessions/{wanted}/delete", dependencies=[logs("delete")])
 async def delete_session(request: Request, ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
     """Delete a session, given by its full ID."""
     try:

@@ -14,18 +14,22 @@ from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import bundle_warnings, playable_download
 from node.web.rendering import page
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.session import session_heading
 
 router: Final = APIRouter(dependencies=[needs(Scope.READ_PROOFS)])
 
 
-@router.get("/sessions/{wanted}/export")
+@router.get("/sessions/{wanted}/export", dependencies=[NOT_LOGGED])
 async def show_exports(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Show the ways to export a session."""
     return await _render_exports(request, ask, wanted)
 
 
-@router.post("/sessions/{wanted}/export", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), requires_login])
+@router.post(
+    "/sessions/{wanted}/export",
+    dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), requires_login, logs("export playable file")],
+)
 async def export_playable_file(request: Request, ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
     """Stream the auditor's file that plays the recording once its passphrase is entered."""
     session = (await ask.run_in_thread(session_heading, wanted))["session"]
@@ -43,7 +47,7 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, wanted: s
     return StreamingResponse(body, media_type=media_type, headers=headers)
 
 
-@router.get("/sessions/{wanted}/video.mp4", dependencies=[needs(Scope.WATCH)])
+@router.get("/sessions/{wanted}/video.mp4", dependencies=[needs(Scope.WATCH), logs("export")])
 async def export_video(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Stream the player's video as a download."""
     session = (await ask.run_in_thread(session_heading, wanted))["session"]

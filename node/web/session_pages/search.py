@@ -25,15 +25,17 @@ from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.openapi import result_model
 from node.web.rendering import page, see_other
+from node.web.request_log import logs
 
 router: Final = APIRouter()
 api_router: Final = APIRouter()
+_LOGS_SEARCH: Final = logs("search", once_per=lambda request: request.url.query)
 _ACTIONS: Final[dict[str, SearchIndexingArguments]] = {"on": {"enabled": True}, "off": {"enabled": False}, "retry": {}}
 
 
 @api_router.get(
     "/search",
-    dependencies=[needs(Scope.READ_SESSIONS)],
+    dependencies=[needs(Scope.READ_SESSIONS), _LOGS_SEARCH],
     operation_id="search",
     responses={200: {"model": result_model(SearchResults)}},
 )
@@ -56,7 +58,7 @@ async def search(
     return JSONResponse(await ask(SEARCH, arguments))
 
 
-@router.get("/search")
+@router.get("/search", dependencies=[_LOGS_SEARCH])
 async def search_sessions(
     request: Request,
     ask: DaemonClientDep,
@@ -95,7 +97,7 @@ def _split_at_words(text: str, words: list[str]) -> list[str]:
     return re.split(f"({pattern})", text, flags=re.IGNORECASE)
 
 
-@router.post("/search", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH)])
+@router.post("/search", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), logs("change search index", *_ACTIONS)])
 async def change_search_index(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Turn the search index on or off, or retry the sessions that could not be indexed. Then repeat the search."""
     if sent["do"] not in _ACTIONS:

@@ -14,7 +14,7 @@ from node.web.accounts import ROLES, Accounts, new_totp_secret, otpauth
 from node.web.auth import Authenticated, Form, accounts, check_totp, cookie
 from node.web.login import PASSPHRASE_CHECKS, set_login
 from node.web.rendering import see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.forms import OPERATOR, form_page
 
 router: Final = APIRouter(prefix="/settings/accounts", dependencies=OPERATOR)
@@ -53,13 +53,13 @@ def _enrol(known: Accounts, sent: Mapping[str, str], passphrase: bytes, *, is_fi
     return known.new_recovery_codes(sent["name"])
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_accounts(request: Request) -> Response:
     """List the accounts."""
     return _page(request, {})
 
 
-@router.post("")
+@router.post("", dependencies=[logs("add account")])
 async def add_account(request: Request, who: Authenticated, sent: Form) -> Response:
     """Add an account. The first operator account needs no other account's code, and replaces the link's login."""
     known = accounts(request)
@@ -85,7 +85,7 @@ async def add_account(request: Request, who: Authenticated, sent: Form) -> Respo
     return answer if login is None else set_login(request, answer, login)
 
 
-@router.post("/remove")
+@router.post("/remove", dependencies=[logs("remove account")])
 async def remove_account(request: Request, who: Authenticated, sent: Form) -> Response:
     """Remove an account. Removing the last operator needs an explicit confirmation."""
     known = accounts(request)

@@ -16,6 +16,7 @@ from node.wallet.passphrases import public_node_id
 from node.web.auth import Authenticated, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.forms import OPERATOR, form_page
 from node.web.settings.sections import save_section, section_forms
 
@@ -37,13 +38,13 @@ def _send_test(home: Home) -> Mapping[str, Mapping[str, object]]:
     return send_test_alert(channels, (public_node_id(home) or b"").hex())
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_alerts(request: Request, ask: DaemonClientDep, saved: str = "") -> Response:
     """Show the channels and the recent alerts."""
     return form_page(request, TEMPLATE, saved=saved, outcomes={}, **await ask.run_in_thread(_page_values, {}))
 
 
-@router.post("")
+@router.post("", dependencies=[logs("change alert channels")])
 async def change_alert_channels(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Save the channels."""
     sent["section"] = "alerts"
@@ -54,7 +55,7 @@ async def change_alert_channels(request: Request, ask: DaemonClientDep, who: Aut
     return see_other("/settings/alerts?saved=alerts")
 
 
-@router.post("/test")
+@router.post("/test", dependencies=[logs("test alert channels")])
 async def test_alert_channels(request: Request, ask: DaemonClientDep) -> Response:
     """Send a test alert to every channel, and show each outcome."""
     outcomes = await ask.run_in_thread(_send_test)

@@ -29,7 +29,7 @@ from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.editing import describe_changes, prepare_edit
 from node.web.settings.forms import OPERATOR, form_page
 from node.web.settings.sections import file_values
@@ -112,13 +112,13 @@ def _test(home: Home, config: Config) -> list[str]:
         return destination_warnings(store, home.path)
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_backup_settings(request: Request, ask: DaemonClientDep) -> Response:
     """Show the forms for a directory and for a bucket."""
     return form_page(request, TEMPLATE, tested=None, **await ask.run_in_thread(_page_values, {}))
 
 
-@router.post("")
+@router.post("", dependencies=[logs("set up backups")])
 async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Test and save a destination, and start a backup to it."""
     try:
@@ -133,7 +133,7 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
     return see_other("/backups")
 
 
-@router.post("/test")
+@router.post("/test", dependencies=[logs("test backup destination")])
 async def test_backup_destination(request: Request, ask: DaemonClientDep) -> Response:
     """Test the saved destination."""
     values = await ask.run_in_thread(_page_values, {})

@@ -31,7 +31,7 @@ from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import restart_page, see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.forms import OPERATOR, form_page
 
 router: Final = APIRouter(prefix="/settings/network", dependencies=OPERATOR)
@@ -82,7 +82,7 @@ def _confirmation(
     return form_page(request, "settings_voters.html", error, rows=rows, do=action, warnings=warnings, quorum=quorum)
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_membership(
     request: Request, ask: DaemonClientDep, start: Annotated[int, Query(ge=0)] = 0, saved: str = ""
 ) -> Response:
@@ -92,7 +92,7 @@ async def show_membership(
     return form_page(request, "settings_network.html", saved=saved, **values)
 
 
-@router.post("/create")
+@router.post("/create", dependencies=[logs("create network")])
 async def create_network(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Create a network. The daemon notices it and restarts as its founder."""
     name = line(sent["name"]).lower()
@@ -105,7 +105,7 @@ async def create_network(request: Request, ask: DaemonClientDep, who: Authentica
     return restart_page(request, "/settings/network", joined=name)
 
 
-@router.get("/file")
+@router.get("/file", dependencies=[logs("download network file")])
 async def download_network_file(ask: DaemonClientDep) -> Response:
     """Download the network file, which auditors need to verify this network's proofs."""
     if (terms := await ask.run_in_thread(joined_network)) is None:
@@ -114,14 +114,14 @@ async def download_network_file(ask: DaemonClientDep) -> Response:
     return Response(ask.home.network.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)
 
 
-@router.get("/voters")
+@router.get("/voters", dependencies=[NOT_LOGGED])
 async def review_endorsement(request: Request, ask: DaemonClientDep, do: str = "") -> Response:
     """Show what admitting or dismissing the chosen members would mean."""
     members = await ask(MEMBERS)
     return _confirmation(request, members, _chosen(members, request.query_params.getlist("node"), do), do)
 
 
-@router.post("/voters")
+@router.post("/voters", dependencies=[logs("endorse voters", "admit", "dismiss")])
 async def endorse_voters(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Endorse the admission or dismissal of voters."""
     members = await ask(MEMBERS)

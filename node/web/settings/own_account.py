@@ -13,6 +13,7 @@ from node.wallet.passphrases import validate_new_passphrase
 from node.web.auth import Authenticated, Form, accounts, check_totp, requires_login
 from node.web.login import PASSPHRASE_CHECKS, set_login
 from node.web.rendering import see_other
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.accounts import authenticator_values
 from node.web.settings.forms import form_page
 
@@ -41,13 +42,13 @@ def _renew_login(request: Request, name: str, what: str) -> Response:
     return set_login(request, see_other(f"/settings/account?saved={what}"), accounts(request).login_for(name))
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_own_account(request: Request, who: Authenticated) -> Response:
     """Show the forms for the visitor's account."""
     return _page(request, who.name, {})
 
 
-@router.post("/passphrase", dependencies=[Depends(_require_account)])
+@router.post("/passphrase", dependencies=[Depends(_require_account), logs("change own passphrase")])
 async def change_own_passphrase(request: Request, who: Authenticated, sent: Form) -> Response:
     """Change the passphrase, and sign out the account's other browsers."""
     try:
@@ -60,7 +61,7 @@ async def change_own_passphrase(request: Request, who: Authenticated, sent: Form
     return _renew_login(request, who.name, "passphrase")
 
 
-@router.post("/authenticator", dependencies=[Depends(_require_account)])
+@router.post("/authenticator", dependencies=[Depends(_require_account), logs("replace own authenticator")])
 async def replace_own_authenticator(request: Request, who: Authenticated, sent: Form) -> Response:
     """Move the account to another authenticator app, given the passphrase and an old TOTP code or a recovery code."""
     known = accounts(request)
@@ -74,7 +75,7 @@ async def replace_own_authenticator(request: Request, who: Authenticated, sent: 
     return _renew_login(request, who.name, "authenticator")
 
 
-@router.post("/recovery", dependencies=[Depends(_require_account)])
+@router.post("/recovery", dependencies=[Depends(_require_account), logs("renew own recovery codes")])
 async def renew_own_recovery_codes(request: Request, who: Authenticated, sent: Form) -> Response:
     """Replace the recovery codes and show them once."""
     try:

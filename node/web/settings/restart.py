@@ -14,6 +14,7 @@ from node.web.accounts import Scope
 from node.web.auth import Authenticated
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page
+from node.web.request_log import logs
 from node.web.settings.forms import OPERATOR
 
 router: Final = APIRouter(prefix="/settings", dependencies=OPERATOR)
@@ -36,7 +37,7 @@ async def find_pending_settings(request: Request, ask: DaemonClientDep, who: Aut
     request.state.unapplied = state
 
 
-@router.post("/restart")
+@router.post("/restart", dependencies=[logs("restart node")])
 async def restart_node(request: Request, ask: DaemonClientDep) -> Response:
     """Restart the node with the settings in config.toml."""
     changed = (await ask(RESTART))["pending"]

@@ -14,7 +14,7 @@ from node.web.accounts import Scope, Visitor
 from node.web.auth import Authenticated, Form, check_totp, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, describe_changes, prepare_edit
 from node.web.settings.forms import OPERATOR, form_page
 
@@ -73,7 +73,7 @@ async def save_section(request: Request, ask: DaemonClient, who: Visitor, sent: 
         await ask.run_in_thread(lambda _home: edit.save())
 
 
-@router.get("/settings", dependencies=[requires_login])
+@router.get("/settings", dependencies=[requires_login, NOT_LOGGED])
 async def show_settings(request: Request, ask: DaemonClientDep, who: Authenticated, saved: str = "") -> Response:
     """Show every setting to an operator, and their own account to anyone else."""
     if Scope.OPERATE not in who.scopes:
@@ -81,7 +81,7 @@ async def show_settings(request: Request, ask: DaemonClientDep, who: Authenticat
     return form_page(request, "settings.html", saved=saved, opened=saved, **await ask.run_in_thread(section_forms, {}))
 
 
-@router.post("/settings", dependencies=OPERATOR)
+@router.post("/settings", dependencies=[*OPERATOR, logs("change settings")])
 async def change_settings(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Save one section of config.toml."""
     try:

@@ -10,7 +10,7 @@ from node.exits import CommandError, UsageError
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, accounts, check_totp
 from node.web.rendering import see_other
-from node.web.request_log import add_log_details
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.forms import OPERATOR, form_page
 
 router: Final = APIRouter(prefix="/settings/tokens", dependencies=OPERATOR)
@@ -21,13 +21,13 @@ def _page(request: Request, sent: Mapping[str, str], error: CommandError | None 
     return form_page(request, "settings_tokens.html", error, tokens=tokens, scopes=list(Scope), sent=sent, token=token)
 
 
-@router.get("")
+@router.get("", dependencies=[NOT_LOGGED])
 async def show_tokens(request: Request) -> Response:
     """List the tokens."""
     return _page(request, {})
 
 
-@router.post("")
+@router.post("", dependencies=[logs("create token")])
 async def create_token(request: Request, who: Authenticated, sent: Form) -> Response:
     """Create a token and show it once."""
     known = accounts(request)
@@ -44,7 +44,7 @@ async def create_token(request: Request, who: Authenticated, sent: Form) -> Resp
     return _page(request, {}, token=token)
 
 
-@router.post("/revoke")
+@router.post("/revoke", dependencies=[logs("revoke token")])
 async def revoke_token(request: Request, sent: Form) -> Response:
     """Revoke a token. This only narrows access and may be urgent, so it needs no TOTP code."""
     accounts(request).revoke(sent["name"])

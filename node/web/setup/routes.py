@@ -13,6 +13,7 @@ from node.web.accounts import otpauth
 from node.web.app import status_of_error
 from node.web.auth import Form, visitor
 from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, logs
 from node.web.setup.steps import SetupStep, SetupSteps
 
 router: Final = APIRouter(dependencies=[Depends(visitor)])
@@ -59,13 +60,13 @@ def step_page(request: Request, *, status: int = 200, wrong: str = "", link: str
     )
 
 
-@router.get("/")
+@router.get("/", dependencies=[NOT_LOGGED])
 async def show_first_page() -> Response:
     """Lead to the set-up."""
     return see_other("/setup")
 
 
-@router.get("/setup")
+@router.get("/setup", dependencies=[NOT_LOGGED])
 async def show_step(request: Request) -> Response:
     """Show the current step. The last one reloads until the daemon is up, and then leads to its web UI."""
     steps = _steps(request)
@@ -78,14 +79,14 @@ async def show_step(request: Request) -> Response:
     return answer
 
 
-@router.post("/setup/create", dependencies=[_at(SetupStep.CREATE)])
+@router.post("/setup/create", dependencies=[_at(SetupStep.CREATE), logs("create keys")])
 async def create_keys(request: Request, sent: Form) -> Response:
     """Create the data directory and its keys."""
     await trio.to_thread.run_sync(_steps(request).create_keys, sent["passphrase"], sent["again"])
     return see_other("/setup")
 
 
-@router.post("/setup/export", dependencies=[_at(SetupStep.BACKUP)])
+@router.post("/setup/export", dependencies=[_at(SetupStep.BACKUP), logs("export keys")])
 async def export_keys(request: Request) -> Response:
     """Download the new keys."""
     data = await trio.to_thread.run_sync(_steps(request).export_keys)
@@ -93,7 +94,7 @@ async def export_keys(request: Request) -> Response:
     return Response(data, media_type="application/octet-stream", headers=headers)
 
 
-@router.post("/setup/check", dependencies=[_at(SetupStep.BACKUP)])
+@router.post("/setup/check", dependencies=[_at(SetupStep.BACKUP), logs("check key backup")])
 async def check_key_backup(request: Request, sent: Form) -> Response:
     """Check the saved backup."""
     data = sent["export"].encode("latin-1", "replace")
@@ -101,7 +102,7 @@ async def check_key_backup(request: Request, sent: Form) -> Response:
     return see_other("/setup")
 
 
-@router.post("/setup/account", dependencies=[_at(SetupStep.ACCOUNT)])
+@router.post("/setup/account", dependencies=[_at(SetupStep.ACCOUNT), logs("create account")])
 async def create_account(request: Request, sent: Form) -> Response:
     """Create the operator account."""
     create = _steps(request).create_account
@@ -112,21 +113,21 @@ async def create_account(request: Request, sent: Form) -> Response:
     return see_other("/setup")
 
 
-@router.post("/setup/skip/backup", dependencies=[_at(SetupStep.BACKUP)])
+@router.post("/setup/skip/backup", dependencies=[_at(SetupStep.BACKUP), logs("skip key backup")])
 async def skip_key_backup(request: Request) -> Response:
     """Continue without a checked backup. The Keys page asks for one later."""
     _steps(request).step = SetupStep.ACCOUNT
     return see_other("/setup")
 
 
-@router.post("/setup/finish", dependencies=[_at(SetupStep.ACCOUNT, SetupStep.CODES)])
+@router.post("/setup/finish", dependencies=[_at(SetupStep.ACCOUNT, SetupStep.CODES), logs("finish setup")])
 async def finish_setup(request: Request) -> Response:
     """Start the daemon, with or without an account."""
     await trio.to_thread.run_sync(_steps(request).finish)
     return see_other("/setup")
 
 
-@router.post("/setup/unlock", dependencies=[_at(SetupStep.UNLOCK)])
+@router.post("/setup/unlock", dependencies=[_at(SetupStep.UNLOCK), logs("unlock vault")])
 async def unlock_vault(request: Request, sent: Form) -> Response:
     """Start the daemon with the vault's passphrase."""
     request.app.state.attempts.take("vault")

@@ -56,8 +56,7 @@ class SetupServer:
         app.state.one_form = trio.Semaphore(1)
         app.state.on_activity = self._on_activity
         app.state.wait_for_link = self._wait_for_link
-        app.add_api_route("/link/{secret}", login.show_link)
-        app.add_api_route("/link/{secret}", login.sign_in_with_link, methods=["POST"])
+        app.include_router(login.link_router)
         app.include_router(router)
         app.mount("/static", StaticFiles(directory=HERE / "pages" / "static"))
         app.add_exception_handler(CommandError, _render_error)
