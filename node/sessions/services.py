@@ -55,7 +55,18 @@ class StorageServices:
         self.replication = Replication(host, inventory, store, chunks, secrets, calendar, lots)
         self.index = IndexLog(host, peer)
         self.annotations = Annotations(store, chunks, secrets)
-        self.catalog = Catalog(me, host, inventory, store, secrets, calendar, lots, self.index, presence.is_current)
+        self.catalog = Catalog(
+            me,
+            host,
+            inventory,
+            store,
+            secrets,
+            calendar,
+            lots,
+            self.index,
+            presence.is_current,
+            self.annotations.catalog_lock,
+        )
         self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encode_replica_by_root)
         survey = Survey(network, host, swarm, store, presence)
         restore = ReplicaFetcher(

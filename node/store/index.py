@@ -24,17 +24,20 @@ conflicting histories after a disk is restored from a backup.
     dossiers    session      opaque bytes
     notes       session/id   [ms, text]           all notes are kept
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
-    bookmarks   session/id   [position, ms, author, text]   removed with their session
+    bookmarks   session/id   [position, ms, author, text]
     released    session/id   [ms, reason, ms, actor, reason]   a former hold and its release
     deletions   session      opaque bytes         signed, and never removed
     devices     node         [ms, name, offer]    the pairing offer is optional (node/wallet/pairing)
 
 The roots are flat, because if two devices concurrently created a nested map for a session, only one would survive.
 Holds are a set, so that a hold survives the concurrent release of an older one. See docs/architecture.md.
+
+A deletion removes the label, notes, bookmarks and released holds. Yjs then keeps their keys, but not their values.
 """
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -67,6 +70,9 @@ Body = NewType("Body", bytes)
 _REMARKS: Final = ("notes", "holds")
 _SETS: Final = (*_REMARKS, "bookmarks", "released")
 """The roots with any number of keys per session."""
+_TEXT_KEY: Final = re.compile(rb"(?s)(?:\x06labels|\x05notes|\x05holds|\x09bookmarks|\x08released).([0-9a-f]{64})")
+_OTHER_KEY: Final = re.compile(rb"\x07started|\x08dossiers|\x07devices|\x09deletions")
+"""A Yjs update has the root and the key, each after its length, of every item that does not overwrite another."""
 _Values: TypeAlias = "Map[bytes]"
 
 
@@ -107,6 +113,9 @@ class Index:
         self._changed = dict[SessionId, None]()
         self._remarks: dict[tuple[str, SessionId], dict[str, None]] = {}
         """The keys of each session's notes, holds and bookmarks, including removed ones."""
+        self._key_events = 0
+        self.opaque_merges = 0
+        """The number of merged updates that may hold values which `take_changed` does not show, as they were overruled."""
         self._observed = [
             self._doc.observe(self._note_update),
             *(root.observe(partial(self._note_keys, name)) for name, root in self._roots.items() if name != "devices"),
@@ -114,6 +123,7 @@ class Index:
 
     def _note_keys(self, root: str, event: MapEvent) -> None:
         for key in event.keys:  # type: ignore[attr-defined]
+            self._key_events += 1
             parts = _parse_key(key, 2 if root in _SETS else 1)
             if parts is not None:
                 self._changed[SessionId(parts[0])] = None
@@ -181,10 +191,12 @@ class Index:
         return said is not None and said.covers is not None and not self._unmerged(said.heads)
 
     def _merge(self, name: bytes, said: "_BodyContent") -> None:
+        events = self._key_events
         try:
             self._doc.apply_update(said.update)
         except ValueError as error:
             raise MalformedError(f"a session index update cannot be read by this version: {error}") from error
+        self.opaque_merges += said.covers is not None or events == self._key_events
         if said.covers is not None:
             left = [head for head in self._heads if head not in said.covers or head in said.heads]
             self._heads = dict.fromkeys([*left, *sorted(self._unmerged(said.heads))])
@@ -209,6 +221,64 @@ class Index:
     def waiting(self) -> int:
         """The number of updates that cannot be merged until earlier ones arrive."""
         return len(self._waiting)
+
+    # Erasure
+
+    def covers(self, body: bytes) -> bool:
+        """Return whether the whole document has every change in a body, so that it can replace the body."""
+        return body[:1] == KIND and body_name(body) not in self._waiting and self.is_redundant(body)
+
+    def is_whole(self, body: bytes) -> bool:
+        """Return whether a covered body is a whole document."""
+        content = self._open(body)
+        return content is not None and content.covers is not None
+
+    def may_reveal(self, body: bytes, sessions: Collection[SessionId]) -> bool:
+        """Return whether a covered body may contain text about one of the sessions."""
+        content = self._open(body)
+        if content is None or content.update.startswith(b"\0"):  # it only removes items
+            return False
+        named = _annotated(content.update)
+        if content.covers is None and not named:
+            return not _OTHER_KEY.search(content.update)  # a changed label does not name its session
+        wanted = {session.hex() for session in named if session in sessions}
+        if content.covers is None or not wanted:
+            return bool(wanted)
+        document = Doc[_Values]()
+        roots = [document.get(root, type=Map) for root in ("labels", *_SETS)]
+        document.apply_update(content.update)
+        return any(key.partition("/")[0] in wanted for root in roots for key in root)
+
+    def erased_sessions(self) -> set[SessionId]:
+        """Return the deleted sessions that were ever annotated and are not on hold. This reads the whole document."""
+        return {
+            session
+            for session in _annotated(self._doc.get_update())
+            if session.hex() in self._roots["deletions"] and not self._is_held(session)
+        }
+
+    def erase_deleted(self) -> Body | None:
+        """Remove the annotations that deleted sessions still have, from a concurrent edit or an earlier release."""
+        sessions = self.erased_sessions()
+        with self._transaction() as said:
+            for session in sessions:
+                self._remove_annotations(session)
+        return said()
+
+    def discard(self, sessions: Iterable[SessionId]) -> None:
+        """Remove annotations and holds without an update, from an old copy of an index that has removed them since."""
+        with self._doc.transaction():
+            for session in sessions:
+                self._remove_annotations(session)
+
+    def _is_held(self, session: SessionId) -> bool:
+        return any(key in self._roots["holds"] for key in self._remarks.get(("holds", session), ()))
+
+    def _remove_annotations(self, session: SessionId) -> None:
+        self._put("labels", session.hex(), None)
+        for root in _SETS:
+            for key in self._remarks.get((root, session), ()):
+                self._put(root, key, None)
 
     # Queries
 
@@ -344,13 +414,13 @@ class Index:
         return self._set("bookmarks", f"{session.hex()}/{name.hex()}", None)
 
     def delete(self, session: SessionId, deletion: bytes) -> Body | None:
-        """Record the signed deletion of a session's chunks and remove its bookmarks. Raises ValueError above 4 KiB."""
+        """Record a signed deletion, and remove the annotations unless on hold. Raises ValueError above 4 KiB."""
         if len(deletion) > DELETION_BYTES_MAX:
             raise ValueError(f"a deletion has {DELETION_BYTES_MAX} bytes at most")
         with self._transaction() as said:
             self._put("deletions", session.hex(), deletion)
-            for key in self._remarks.get(("bookmarks", session), ()):
-                self._put("bookmarks", key, None)
+            if not self._is_held(session):
+                self._remove_annotations(session)
         return said()
 
     def add_device(self, node: NodeId, at: Millis, name: str, offer: bytes = b"") -> Body | None:
@@ -429,6 +499,11 @@ class _BodyContent:
                 return cls(_names(heads), None if covers is None else _names(covers), update)
             case _:
                 raise MalformedError("a session index update was written by a newer version")
+
+
+def _annotated(update: bytes) -> set[SessionId]:
+    """Return the sessions for which a Yjs update has the key of an annotation, present or removed."""
+    return {SessionId(bytes.fromhex(digits.decode())) for digits in _TEXT_KEY.findall(update)}
 
 
 def _parse_key(key: str, parts: int) -> list[bytes] | None:

@@ -10,13 +10,6 @@ commit as the body, and the chunks of a held session are protected (`Chunks.hold
 
 That commit also queues the body for the catalog and updates the view (entry_view). Reads use the view, so the bodies
 are merged only when something changes.
-
-A body that is too large for one row or one page is split:
-
-    part = 06 ‖ key of the whole body 16 ‖ position u16 ‖ number of parts u16 ‖ bytes
-
-A part is not authenticated; the joined body is. Parts therefore come from this data directory's store and from the
-owner's pages only.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -27,9 +20,11 @@ import trio
 
 from consensus.ids import SessionId
 from node.sessions.id_prefix import find_by_prefix
-from node.sessions.index.catalog_rows import body_key, is_known, known_row, spool_rows
+from node.sessions.index.body_parts import PART, WHOLE_BYTES, join, split
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, OWED, is_known, known_row, spool_rows
 from node.sessions.index.entry_rows import EntryRows
 from node.sessions.index.entry_view import INDEX, STAMP, VIEW, names_digest
+from node.sessions.index.erasure import SOURCES, BodyEraser
 from node.sessions.records import HOLDS, held_files
 from node.store import Chunks, Delete, Put, Store
 from node.store.index import KIND, Body, Device, Index, body_name, read, try_merge
@@ -38,7 +33,6 @@ from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
 
 TABLE: Final = INDEX
-OWED: Final = "owed"
 ROWS_MAX: Final = 256
 """The number of merged bodies that are stored separately; more are joined into one."""
 FOLDED_BYTES: Final = 256 << 10
@@ -48,37 +42,6 @@ BATCH: Final = 2048
 
 Change = Callable[[Index], Body | None]
 """An edit of the index: a call of one of its mutating methods."""
-PART: Final = b"\x06"
-WHOLE_BYTES: Final = 4 << 20
-"""A body up to this size stays whole, as earlier releases read it."""
-PART_BYTES: Final = 512 << 10
-_HEAD: Final = 21
-
-
-def split(body: bytes) -> list[bytes]:
-    """Split an index update into parts, or return it whole if it is small enough."""
-    if len(body) <= WHOLE_BYTES:
-        return [body]
-    starts = range(0, len(body), PART_BYTES)
-    head = PART + body_key(body)
-    count = len(starts).to_bytes(2, "big")
-    return [head + at.to_bytes(2, "big") + count + body[start : start + PART_BYTES] for at, start in enumerate(starts)]
-
-
-def join(pieces: Iterable[bytes]) -> list[tuple[bytes, list[bytes]]]:
-    """Reassemble index updates, and return each with its parts. Updates with a missing part are left out."""
-    bodies: list[tuple[bytes, list[bytes]]] = []
-    groups: dict[bytes, list[bytes]] = {}
-    for piece in pieces:
-        if piece.startswith(PART):
-            groups.setdefault(piece[1:17], []).append(piece)
-        else:
-            bodies.append((piece, [piece]))
-    for key, parts in groups.items():
-        if len(parts) == int.from_bytes(parts[0][19:_HEAD], "big"):
-            body = b"".join(part[_HEAD:] for part in sorted(parts))
-            bodies += [(body, parts)] if body_key(body) == key else []
-    return bodies
 
 
 class Annotations:
@@ -95,6 +58,8 @@ class Annotations:
         self._sizes: dict[bytes, int] | None = None
         """The size of each row of the index by its name; None until the view has been checked."""
         self._lock = trio.Lock()
+        self.catalog_lock = trio.Lock()
+        """Held while bodies move between the spool and the pages."""
         self.changes = 0
         """How often an entry with a deletion has changed."""
         self.stirred = trio.Event()
@@ -202,12 +167,14 @@ class Annotations:
         """
         async with self._lock, self._transaction() as (index, rows):
             bodies = [body for change in changes if (body := change(index)) is not None]
-            rows.extend([*_rows(TABLE, bodies), *_rows(OWED, bodies)])
-            rows.extend(row for body in bodies for row in spool_rows(body))
+            rows.extend(body_rows(bodies))
         if bodies:
-            self.stirred.set()
-            self.stirred = trio.Event()
+            self._wake_log()
         return bool(bodies)
+
+    def _wake_log(self) -> None:
+        self.stirred.set()
+        self.stirred = trio.Event()
 
     async def merge(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
         """Merge and durably store index updates from the owner's devices. Return the number of new ones.
@@ -236,7 +203,8 @@ class Annotations:
                 rows.extend([known_row(body)] if from_page else spool_rows(body))
             rows.extend(known_row(body) for body in updates if body not in added and index.is_redundant(body))
             for body, _ in join([*await self._pieces(), *parts]) if parts else ():
-                try_merge(index, body)
+                if not index.is_redundant(body):
+                    try_merge(index, body)
         return len(new)
 
     @asynccontextmanager
@@ -245,6 +213,7 @@ class Annotations:
         sizes = await self._ensure_view()
         index = await self._load_index()
         rows = list[Put]()
+        opaque_merges = index.opaque_merges
         try:
             yield index, rows
             if not rows:
@@ -253,9 +222,12 @@ class Annotations:
             view = [row for old, new in changed if old != new for row in self._view.changes(old, new)]
             holds = [row for old, new in changed for row in _hold_changes(old, new)]
             sizes = sizes | {body_name(row.value): len(row.value) for row in rows if row.table == TABLE}
+            has_deletion = any(new is not None and new.deletion is not None for _, new in changed)
+            if has_deletion or (index.opaque_merges != opaque_merges and self.has_deletions()):
+                rows.append(Put(CATALOG, ERASE_BODIES, b""))
             await self._store.commit([*rows, *view, *holds, self._stamp(sizes)])
             self._sizes = sizes
-            self.changes += any(new is not None and new.deletion is not None for _, new in changed)
+            self.changes += has_deletion
         except BaseException:
             self._index = self._sizes = None  # a cancelled commit may have been made
             raise
@@ -269,7 +241,7 @@ class Annotations:
         """Join the stored index updates when they are many; rarely for a large index, since each join rewrites it."""
         if len(sizes) - index.waiting <= max(ROWS_MAX, sum(sizes.values()) // 16_384):
             return
-        merged = [piece for body, pieces in join(await self._pieces()) if index.is_merged(body) for piece in pieces]
+        merged = [piece for body, pieces in join(await self._pieces()) if index.covers(body) for piece in pieces]
         if len(merged) < len(sizes) // 2 and not index.waiting:
             return  # the rest is under keys that this vault does not have
         whole = split(index.whole(as_merged=True))
@@ -287,6 +259,50 @@ class Annotations:
         """Protect the chunks of sessions on legal hold. Call this when such a session gets new chunks."""
         self._chunks.hold(await held_files(self._store))
 
+    # Erasure
+
+    def has_deletions(self) -> bool:
+        """Return whether any device has deleted a session, as of `prepare`."""
+        return bool(self._store.peek_rows(VIEW, ("deleted",), None, 1))
+
+    async def erase(self) -> None:
+        """Remove the annotations of deleted sessions from all rows, if a change requires it. This reads every body."""
+        if self._store.peek(CATALOG, ERASE_BODIES) is None:
+            return
+        async with self.catalog_lock, self._lock:
+            async with self._transaction() as (index, rows):
+                if (body := index.erase_deleted()) is not None:
+                    rows.extend(body_rows([body]))
+            eraser = BodyEraser(self._secrets.masters, index)
+            for table, prefix in SOURCES if eraser.sessions else ():
+                async for key, value in self._store.scan(table, prefix):
+                    eraser.add(table, key, value)
+            if changes := eraser.changes(FOLDED_BYTES):
+                names = {(name,): name for name in await self._ensure_view()}
+                gone = {row.key for row in changes if row.table == TABLE}
+                added = [body_name(row.value) for row in changes if row.table == TABLE and isinstance(row, Put)]
+                stamp = self._stamp([*(name for key, name in names.items() if key not in gone), *added])
+                changes += [stamp, Put(CATALOG, ERASE_FILES, b"")]
+                self._sizes = None
+            await self._store.commit([*changes, Delete(CATALOG, ERASE_BODIES)])
+            await self._ensure_view()
+        self.on_spooled()
+        self._wake_log()
+
+    async def without_erased(self, bodies: Sequence[bytes], is_cataloged: bool) -> list[bytes] | None:
+        """Return the messages of an index log without the annotations of deleted sessions.
+
+        Return None if the index is too large for the log, and storage nodes do not have it yet.
+        """
+        async with self._lock:
+            index = await self._load_index()
+            whole = index.whole()
+            fits = len(whole) <= FOLDED_BYTES
+            if not (fits or is_cataloged):
+                return None
+            eraser = BodyEraser(self._secrets.masters, index)
+            return [*(body for body in bodies if not eraser.is_obsolete(body)), *([whole] if fits else [])]
+
     # Bodies queued for the log
 
     async def pending_bodies(self, limit: int | None = None) -> list[Body]:
@@ -303,12 +319,17 @@ class Annotations:
         index = self._index
         if index is None or sum((self._sizes or {}).values()) > FOLDED_BYTES or not any(map(index.is_merged, bodies)):
             return [*bodies]
-        return [*(body for body in bodies if not index.is_merged(body)), index.whole(as_merged=True)]
+        return [*(body for body in bodies if not index.covers(body)), index.whole(as_merged=True)]
 
 
 def read_index(masters: Sequence[bytes], pieces: Iterable[bytes]) -> Index:
     """Merge the rows of the table "index"."""
     return read(masters, (body for body, _ in join(pieces)))
+
+
+def body_rows(bodies: Sequence[bytes]) -> list[Put]:
+    """Return the rows that store this device's new bodies, and queue them for the log and the catalog."""
+    return [*_rows(TABLE, bodies), *_rows(OWED, bodies), *(row for body in bodies for row in spool_rows(body))]
 
 
 def _hold_changes(old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:

@@ -76,7 +76,9 @@ class Catalog:
         lots: SeedSource,
         log: IndexLog,
         is_current: Callable[[NodeId], bool],
+        lock: trio.Lock,
     ) -> None:
+        self._lock = lock
         self._me = me
         self._host = host
         self._inventory = inventory
@@ -132,7 +134,10 @@ class Catalog:
 
     def _live(self) -> list[Digest]:
         replaced = self.replaced_pages()
-        return [name for name in self._pages if name not in replaced]
+        return [name for name in self._pages if name not in replaced and not self._is_erased(name)]
+
+    def _is_erased(self, name: Digest) -> bool:
+        return self._store.peek(CATALOG, ("erased", name)) is not None
 
     def _is_spooling(self) -> bool:
         return bool(self._store.peek_rows(CATALOG, ("spool",), None, 1))
@@ -193,10 +198,13 @@ class Catalog:
         """Take each step that is possible now; return whether nothing is left to wait for."""
         # A page that is still being placed would be merged and withdrawn before any storage node has it.
         while self._is_spooling() and not any(self._is_awaited(name) for name in self._live()):
-            await self._write_page()
+            async with self._lock:
+                await self._write_page()
         is_placed = all([await self._place(name) for name in self._live()])
         if self._log.ready:
-            await self._retire(await self._publish())
+            published = await self._publish()
+            await self._retire(published)
+            await self._replace_erased(published)
         if self.is_safe():
             self.on_safe()
         return is_placed and self._log.ready and not self._is_spooling()
@@ -204,7 +212,17 @@ class Catalog:
     def _is_awaited(self, name: Digest) -> bool:
         return self._inventory.is_placing(name) and not self._inventory.copies(name)
 
-    async def _write_page(self) -> None:
+    async def _replace_erased(self, published: set[Digest]) -> None:
+        """Declare the erased pages replaced. Their other bodies may be in any page, so all pages must be as safe."""
+        async with self._lock:
+            erased = sorted(filter(self._is_erased, self._pages.keys() - self.replaced_pages()))
+            if not erased or self._is_spooling():
+                return
+            older = [page for name in erased for page in (name, *self._pages[name].replaces)]
+            if all(name in published and self._is_as_safe(name, page) for name in self._live() for page in older):
+                await self._write_page(older)
+
+    async def _write_page(self, erased: Sequence[Digest] = ()) -> None:
         keys: list[Key] = []
         bodies: list[bytes] = []
         size = 0
@@ -214,8 +232,8 @@ class Catalog:
             keys.append(key)
             bodies.append(body)
             size += len(body)
-        replaces: list[Digest] = []
-        withdrawn: list[Digest] = []
+        replaces = [name for name in erased if name in self._pages]
+        withdrawn = [name for name in erased if name not in self._pages]
         for name in sorted(self._live(), key=lambda name: self._pages[name].size):
             info = self._pages[name]
             stored = self._store.peek(CATALOG, ("page", name))
@@ -281,7 +299,7 @@ class Catalog:
                 is_unheld = not self._inventory.recorded_holders(older) and older not in published
                 if is_unheld or (name in published and self._is_as_safe(name, older)):
                     await self._host.request(WithdrawChunk(older))
-                    await self._store.commit([Delete(CATALOG, ("page", older)), Delete(CATALOG, ("info", older))])
+                    await self._store.commit([Delete(CATALOG, (kind, older)) for kind in ("page", "info", "erased")])
                     self._pages.pop(older, None)
 
     def _is_as_safe(self, name: Digest, older: Digest) -> bool:

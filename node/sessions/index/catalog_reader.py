@@ -32,7 +32,7 @@ from node.sessions.index.catalog_format import (
     read_holder_record,
     read_page_pointers,
 )
-from node.sessions.index.catalog_rows import CATALOG, body_key, is_known, known_row
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, body_key, is_known, known_row
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
 from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher, ReplicaNotFoundError
@@ -122,8 +122,11 @@ class CatalogReader:
         for name, (order, holders) in self.wanted_pages().items():
             page = await self._fetch(self._restore.me, order, holders) if name in self.wanted_pages() else None
             if page is not None:
-                async with self._lock:
-                    await self._catalog.store_page(page, await self._ingest(page.bodies, from_page=True))
+                async with self._lock, self._annotations.catalog_lock:
+                    rows = await self._ingest(page.bodies, from_page=True)
+                    if self._annotations.has_deletions():  # the page may be older than they are
+                        rows.append(Put(CATALOG, ERASE_BODIES, b""))
+                    await self._catalog.store_page(page, rows)
         return len(self.wanted_pages())
 
     async def read_device(self, author: NodeId) -> tuple[int, bool]:

@@ -11,16 +11,27 @@ key                               value
 "unrestored", session, archive    the Placement of a metadata archive whose session is not on this disk
 "parts", archive                  the concatenated names of its parts (metadata_archive_parts.py)
 "edition", session, archive       empty: storage nodes may hold this metadata archive (editions.py)
+"erased", name                    empty: the page was removed here (erasure.py), and is yet to be replaced elsewhere
+"erasure", step                   the progress of erasing deleted sessions; see the constants
 """
 
 from typing import Final
 
 from blake3 import blake3
 
-from node.store import Put, Store
+from node.store import Key, Put, Store
 from node.store.reading import Reader
 
 CATALOG: Final = "catalog"
+OWED: Final = "owed"
+ERASE_BODIES: Final[Key] = ("erasure", "bodies")
+"""Present while stored bodies may have annotations of a deleted session."""
+ERASE_FILES: Final[Key] = ("erasure", "files")
+"""Present while the redo log has such bodies."""
+ERASE_LOG: Final[Key] = ("erasure", "log")
+"""Present while this device's index log may have such bodies. Its value changes with each erasure."""
+ERASED_COUNT: Final[Key] = ("erasure", "count")
+"""The number of deletions that were cleaned up, as u64. Any others were made by a release that erased less."""
 
 
 def body_key(body: bytes) -> bytes:

@@ -103,9 +103,23 @@ class IndexLog:
             if self._is_half_expired() and self._is_clock_trusted():
                 await self._write_snapshot(())
 
+    async def rewrite(self, change: Callable[[Sequence[bytes], bool], Awaitable[Sequence[bytes] | None]]) -> bool:
+        """Replace the messages with `change(messages, is_cataloged)`. Return False if that or the log is not ready."""
+        async with self._lock:
+            if not (self.ready and self._is_clock_trusted()):
+                return False
+            await self.before_snapshot()
+            bodies = await change(await self.bodies(), self.is_cataloged())
+            if bodies is not None:
+                await self._replace(bodies)
+            return bodies is not None
+
     async def _write_snapshot(self, added: Sequence[bytes]) -> None:
         await self.before_snapshot()
-        bodies = self.fold([*await self.bodies(), *added])
+        await self._replace([*await self.bodies(), *added])
+
+    async def _replace(self, messages: Sequence[bytes]) -> None:
+        bodies = self.fold(messages)
         kept = newest_that_fit(bodies, RELAXED_BYTES if self.is_cataloged() else SNAPSHOT_BYTES)
         done = await self._host.request(
             Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True)

@@ -9,6 +9,7 @@ master keys are merged. No one else can create such a body, and replaying one ha
 any order, and again after a crash. See docs/architecture.md.
 """
 
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -21,8 +22,9 @@ from node.overlay.feeds.logs import TABLE as LOGS
 from node.overlay.feeds.logs import Learned
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
+from node.sessions.index.catalog_rows import CATALOG, ERASE_LOG
 from node.sessions.index.index_log import IndexLog, IndexLogWriteError
-from node.store import Store
+from node.store import CommitConflictError, Delete, Store
 
 RETRY_S: Final = 60
 """The retry delay after the log has rejected a body, or a page of another device could not be fetched."""
@@ -80,13 +82,20 @@ class IndexSync:
                 while bodies := await self._annotations.pending_bodies(BATCH):
                     await self._index.append(*bodies)
                     await self._annotations.mark_logged(*bodies)
+                await self._erase_log()
                 await self._index.renew()
             except IndexLogWriteError as refusal:
                 self._log.warning("index.refused", reason=refusal)
                 await trio.sleep(RETRY_S)
                 continue
-            with trio.move_on_after(RENEW_S):
+            with trio.move_on_after(RENEW_S if self._store.peek(CATALOG, ERASE_LOG) is None else RETRY_S):
                 await stirred.wait()
+
+    async def _erase_log(self) -> None:
+        request = self._store.peek(CATALOG, ERASE_LOG)
+        if request is not None and await self._index.rewrite(self._annotations.without_erased):
+            with suppress(CommitConflictError):  # a later erasure needs another rewrite
+                await self._store.commit([Delete(CATALOG, ERASE_LOG, request)])
 
     async def _merge_remote_edits(self) -> None:
         async for key, entry in self._store.scan(LOGS, ("entry", int(LogName.INDEX))):
