@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
 from pipeline import durable
 
@@ -78,7 +79,17 @@ def withdraw_sessions(state: Path, title: str, sessions: Iterable[SessionId], *,
 def remove_receipt(state: Path, title: str) -> None:
     """Record that a destination holds nothing."""
     with suppress(OSError):
+        (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)  # see `unrecorded_backup_time`
         _file(state, title).unlink()
+
+
+def unrecorded_backup_time(state: Path) -> int:
+    """Return the time of the last backup (node/backup/last_run) if its release wrote no receipts, or else 0."""
+    with suppress(OSError, MalformedError):
+        match None if (state / DIRECTORY).exists() else decode((state / "account").read_bytes()):
+            case {"made": int(made)}:
+                return made
+    return 0
 
 
 def _file(state: Path, title: str) -> Path:
@@ -99,7 +110,7 @@ def _read(path: Path) -> BackupReceipt | None:
         case [1, str(title), int(made), bool(append_only), bool(same_disk), bool(with_recordings), int(count)]:
             sessions = [SessionId(packed[at : at + _ID_BYTES]) for at in range(0, len(packed), _ID_BYTES)]
             complete = frozenset(sessions[:count])
-            present = complete.union(sessions[count:])
+            present = complete.union(sessions[count:]) if count < len(sessions) else complete
             return BackupReceipt(title, Millis(made), append_only, same_disk, with_recordings, complete, present)
         case _:
             return None

@@ -19,6 +19,7 @@ from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.local import LocalSessions
+from node.sessions.protection import KnownBackups, Protection
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, newest
@@ -77,6 +78,8 @@ class ListedSession(TypedDict):
     legal_hold: bool
     chain: calls.SessionAnchors | None
     recorder: str | None
+    protection: Protection | None
+    """None for a deleted session too."""
 
 
 _BLANK: Final = cast("ListedSession", dict.fromkeys(ListedSession.__annotations__) | {"legal_hold": False})
@@ -213,7 +216,10 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
     ids = [row["session"] for row in shown]
     annotations = lookup(ids) if by_view else annotations
     anchors = _anchors(local.records.root, ids)
+    backups = KnownBackups.load(local.backups)
     for row in shown:
+        if row["chunks"] is not None:
+            row["protection"] = backups.protection(cast("calls.SessionRow", row))
         if annotations is not None:
             _annotate(row, annotations.get(row["session"], _UNANNOTATED))
         row["legal_hold"] = row["session"] in held or bool(row["holds"])

@@ -19,6 +19,8 @@ class LocalSessions:
     records: RecordPaths
     journals: Journals
     timestamps: TimestampFiles
+    backups: Path
+    """The backup state directory, which has the receipts."""
     chain: Path
     """The directory of the chain on which the sessions are anchored."""
     network_file: Path
@@ -35,6 +37,7 @@ class LocalSessions:
             records=home.records,
             journals=home.journals,
             timestamps=TimestampFiles(home.timestamps),
+            backups=home.backups,
             chain=home.chain,
             network_file=home.network,
             open_chunks=partial(chunks_of, home),

@@ -68,7 +68,7 @@ RECORDS: Final = Part(
     InBackup.SNAPSHOT,
     OnScrub.REPORTED,
     is_exported=True,
-    tables=("sessions", "chunks", "heads", "manifests", "deletions", "summaries"),
+    tables=("sessions", "chunks", "heads", "manifests", "deletions", "summaries", "written"),
     is_replicated=True,
 )
 ANCHORS: Final = Part(

@@ -6,6 +6,7 @@ chunks      session, stream, index    the chunk's entry and its gaps
 files       digest                    empty: the file belongs to a session
 heads       session, number           the signed head
 manifests   session                   the signed manifest; absent while the session is open
+written     session                   the wall-clock time of its recorder's last record (node/sessions/deletions/age)
 holds       session                   empty: it is on legal hold (node/sessions/index/annotations)
 summaries   started, session          the summary for listings (node/sessions/summaries)
 """
@@ -13,7 +14,7 @@ summaries   started, session          the summary for listings (node/sessions/su
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Annotated, ClassVar, Final, Protocol
+from typing import TYPE_CHECKING, Annotated, ClassVar, Final, Protocol
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, SessionId
@@ -36,7 +37,11 @@ from pipeline.proofs.manifest import (
 )
 from pipeline.stores import Interrupted
 
+if TYPE_CHECKING:
+    from node.store.reading import Reader
+
 HOLDS: Final = "holds"
+WRITTEN: Final = "written"
 BATCH: Final = 500
 """The number of summaries that are written in one commit."""
 
@@ -56,24 +61,29 @@ class StoreLedger:
 
     store: Store
     session: SessionId
+    now: Callable[[], Millis] | None = None
+    """The wall clock, if the records come from a recorder. A later recovery says nothing about the session's age."""
+
+    async def _commit(self, rows: list[Put]) -> None:
+        await self.store.commit(rows if self.now is None else [*rows, written_row(self.session, self.now())])
 
     async def opened(self, opening: Signed, packed: bytes | None = None) -> None:
         """Store the opening. Raises CommitConflictError if the session ID exists already."""
         row = Summary(self.session, opened_at(opening), None, ()).row()
-        await self.store.commit([Put("sessions", (self.session,), packed or pack(opening), ABSENT), row])
+        await self._commit([Put("sessions", (self.session,), packed or pack(opening), ABSENT), row])
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote], packed: bytes | None = None) -> None:
         """Store a chunk's record. Raises CommitConflictError if its index exists already."""
         key = (self.session, int(chunk.stream), chunk.index)
         row = Put("chunks", key, packed or pack(Row(chunk, tuple(gaps))), ABSENT)
-        await self.store.commit([row, Put("files", (chunk.file,), b"")])
+        await self._commit([row, Put("files", (chunk.file,), b"")])
 
     async def headed(self, head: Signed, packed: bytes | None = None) -> None:
         """Store a head under the next number."""
         number = 0
         async for key, _ in self.store.scan("heads", (self.session,), reverse=True, limit=1):
             number = int(key[1]) + 1
-        await self.store.commit([Put("heads", (self.session, number), packed or pack(head), ABSENT)])
+        await self._commit([Put("heads", (self.session, number), packed or pack(head), ABSENT)])
 
     async def closed(self, manifest: Signed, packed: bytes | None = None) -> None:
         """Store the manifest. Raises CommitConflictError if the session is closed already."""
@@ -82,7 +92,12 @@ class StoreLedger:
         with suppress(MalformedError):  # `verify` reports damaged records
             if (kept := await load_one(self.store, self.session)) is not None:
                 ops.append(replace(kept, manifest_bytes=record).summary().row())
-        await self.store.commit(ops)
+        await self._commit(ops)
+
+
+def written_row(session: SessionId, at: int) -> Put:
+    """Return the row that says when a session was last written."""
+    return Put(WRITTEN, (session,), at.to_bytes(8, "big"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +257,13 @@ def _summary_rows(reader: RowSource, before: int | None = None) -> Iterator[tupl
     openings = ((_id(key[0]), value) for key, value in reader.scan("sessions"))
     every = sorted((kept.get(session) or (opened_at(value), session, b"") for session, value in openings), reverse=True)
     yield from (row for row in every if before is None or row[0] < before)
+
+
+def all_summary_rows(reader: "Reader") -> Iterator[tuple[int, bytes, bytes]]:
+    """Iterate quickly over the start time, ID and encoded summary of every session, oldest first."""
+    if reader.count(summaries.TABLE) == reader.count("sessions"):
+        return reader.scan_ids(summaries.TABLE)
+    return reversed([*_summary_rows(reader)])
 
 
 async def summarise(store: Store) -> None:

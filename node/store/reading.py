@@ -9,6 +9,7 @@ import errno
 import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,7 @@ from node.store import Key
 from node.store.counts import count_rows, total_rows
 from node.store.integrity import DATA, is_truncated
 from node.store.residency import Residency
-from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key
+from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key, split_id_rows
 
 PAGE_ROWS: Final = 512
 PAGE_BYTES: Final = 1 << 20
@@ -110,6 +111,25 @@ class Reader:
             limit = None if limit is None else limit - len(rows)
             for key, value in rows:
                 yield _key(key)[1:], value
+
+    def scan_ids(self, table: str, prefix: Key = ()) -> Iterator[tuple[int, bytes, bytes]]:
+        """Yield the time, ID and value of rows whose keys continue with an optional time (else 0) and an ID.
+
+        This is several times as fast as `scan`, because the keys are not validated.
+        """
+        left = interval(table, prefix, None, reverse=False)
+        offset = len(left.low)
+        end = left.high
+        while True:
+            with self._lock, self._begin() as txn, _translating_errors():
+                cursor = txn.cursor()
+                following = islice(cursor.iternext(), PAGE_ROWS) if cursor.set_range(left.low) else ()
+                rows = list(takewhile(lambda row: row[0] < end, following))
+                self._residency.touched(1 + len(rows))
+            if not rows:
+                return
+            left = left.beyond(rows[-1][0])
+            yield from split_id_rows(rows, offset)
 
     def count(self, table: str) -> int:
         """Return the number of rows in a table."""

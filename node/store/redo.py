@@ -34,7 +34,7 @@ from pipeline.stores import NoSpaceError, translate_disk_full
 
 LOGGED: Final = frozenset(
     {
-        *("sessions", "chunks", "files", "heads", "manifests", "placements", "dossiers"),
+        *("sessions", "chunks", "files", "heads", "manifests", "written", "placements", "dossiers"),
         *("deletions", "deleting", "leaving"),
         *("index", "owed", "holds", "catalog"),
         *("evidence", "earned"),  # data derived from blocks that have been pruned

@@ -71,6 +71,15 @@ def decode(encoded: bytes) -> Key:
     return tuple(parts)
 
 
+def split_id_rows(rows: Sequence[tuple[bytes, bytes]], offset: int) -> list[tuple[int, bytes, bytes]]:
+    """Return the integer (0 if there is none) and the bytes that each key has from `offset` on, and its value."""
+    start = offset + 9 if rows[0][0][offset] == _INTEGER else offset
+    return [
+        (int.from_bytes(key[offset + 1 : start], "big"), key[start + 1 : -2].replace(b"\0\xff", b"\0"), value)
+        for key, value in rows
+    ]
+
+
 def row_key(table: str, key: Key) -> bytes:
     """Return the encoded key of a row. Raises ValueError if it exceeds 511 bytes."""
     encoded = encode((table, *key))

@@ -10,21 +10,19 @@ session regardless of its age.
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
 from node.exits import CheckFailedError
 from node.sessions import summaries
+from node.sessions.deletions.age import NOTICE_MS, notice_row, notice_start, session_end
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS, DUE
-from node.sessions.records import HOLDS, Row
+from node.sessions.records import HOLDS, WRITTEN, Row, written_row
 from node.store import Delete, Put
 from pipeline.proofs.deletion import Cause
-from pipeline.proofs.manifest import Manifest, Signed
-
-NOTICE_MS: Final = 86_400_000
 
 
 class RetentionResult(NamedTuple):
@@ -57,11 +55,8 @@ class Retention:
                 if int(key[0]) + age > self._now():
                     break
                 session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
-                manifest = None if await self._is_exempt(session) else await store.get("manifests", (session,))
-                ended = None if manifest is None else _end_time(manifest)
-                if ended is None or ended + age > self._now():
-                    continue
-                if max(ended, await self._last_write_time(session) - NOTICE_MS) + age <= self._now():
+                ended = None if await self._is_exempt(session) else await self._end_time(session)
+                if ended is not None and ended + age <= self._now():
                     due.add(session)
                     await self._process_due(session, age, result)
         over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in result.deleted]
@@ -72,23 +67,33 @@ class Retention:
     async def _process_due(self, session: SessionId, age: int, result: RetentionResult) -> None:
         store = self._deletions.library.store
         now = self._now()
-        noted = _read(await store.get(DUE, (session,)))
-        if noted is None or noted[0] > now or noted[1] != age:
-            await store.commit([Put(DUE, (session,), now.to_bytes(8, "big") + age.to_bytes(8, "big"))])
+        noticed = notice_start(await store.get(DUE, (session,)), age)
+        if noticed is None or noticed > now:
+            await store.commit([Put(DUE, (session,), notice_row(now, age))])
             result.coming.append(session)
-        elif noted[0] + NOTICE_MS > now:
+        elif noticed + NOTICE_MS > now:
             result.coming.append(session)
         else:
             with suppress(CheckFailedError):  # a legal hold was set concurrently
                 await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
                 result.deleted.append(session)
 
-    async def _last_write_time(self, session: SessionId) -> int:
-        """Return the time in ms when the session's last chunk was written.
+    async def _end_time(self, session: SessionId) -> int | None:
+        """Return the time from which a session's age counts, or None if it is not closed.
 
-        A machine without a real-time clock may start recording before its date is set, so the session's own times can
-        be too early.
+        If its records cannot rule out a wrong clock, the time of its files is the only evidence left. That is stored
+        once, and can only postpone the deletion.
         """
+        store = self._deletions.library.store
+        manifest = await store.get("manifests", (session,))
+        end = session_end(manifest, await store.get(WRITTEN, (session,)))
+        if end is not None and not end.is_certain:
+            row = written_row(session, await self._last_write_time(session))
+            await store.commit([row])
+            end = session_end(manifest, row.value)
+        return None if end is None else end.at
+
+    async def _last_write_time(self, session: SessionId) -> int:
         library = self._deletions.library
         written = 0
         async for _, value in library.store.scan("chunks", (session,)):
@@ -99,14 +104,3 @@ class Retention:
     async def _is_exempt(self, session: SessionId) -> bool:
         store = self._deletions.library.store
         return await store.get(DELETIONS, (session,)) is not None or await store.get(HOLDS, (session,)) is not None
-
-
-def _end_time(manifest: bytes) -> Millis | None:
-    try:
-        return unpack(Manifest, unpack(Signed, manifest).body).ended
-    except MalformedError:
-        return None  # `verify` reports a malformed manifest; it is no reason to delete the session
-
-
-def _read(value: bytes | None) -> tuple[int, int] | None:
-    return None if value is None else (int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))

@@ -1,6 +1,7 @@
 """The `recover` action, and the part of it that also precedes a recording."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -13,7 +14,9 @@ from node.sessions.library import close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.recording.failures import explained_failures
 from node.sessions.storage.orphans import OrphanFile
+from node.store import StoreBusyError
 from node.store.lmdb import set_damaged_aside
+from node.store.reading import has_store
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Manifest
@@ -98,6 +101,20 @@ async def clean_up(
     finally:
         on_cleanup(done)
     return done
+
+
+async def apply_retention(home: Home, secrets: Secrets) -> Cleanup | None:
+    """Apply only the retention period. Return None if there is none, or if a daemon has the store and applies it.
+
+    Raises CommandError, OSError.
+    """
+    config = home.config()
+    if config.retention_s and has_store(home.store):
+        with explained_failures(), suppress(StoreBusyError):
+            async with open_for_writing(home, config, secrets) as opened:
+                deleted, due = await _apply_retention(opened)
+                return Cleanup((), opened.restored, (), (), deleted, due, config.retention)
+    return None
 
 
 async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[SessionId]]:

@@ -19,6 +19,7 @@ from consensus.records import Record, unpack
 from node.exits import CheckFailedError, UsageError
 from node.sessions.records import Row, StoreLedger
 from node.store import CommitConflictError, Key, Store
+from pipeline.clock import wall_ms
 from pipeline.durable import sync
 from pipeline.proofs.manifest import Head, Signed
 
@@ -38,7 +39,7 @@ async def store_record(store: Store, session: SessionId, call: str, record: byte
     Raises CheckFailedError if a different record has its key, UsageError if it does not match the call, and the store's
     errors.
     """
-    ledger = StoreLedger(store, session)
+    ledger = StoreLedger(store, session, wall_ms)
     keys = list[tuple[str, Key]]()
     try:
         match call:
