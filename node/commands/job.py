@@ -8,14 +8,15 @@ import signal
 import sys
 import threading
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import trio
 
-from node.commands.logged import local_actor
+from node.commands.logged import local_actor, log_job_session
 from node.console import Console
 from node.control.server import ControlServer, Request
 from node.home.data_directory import Home
@@ -37,8 +38,9 @@ _SERVED: Final = frozenset({"progress", "invitation", "expires", "reachable", "u
 class JobConsole(Console):
     """A console that keeps a command's reports and results, and serves them on the job's socket."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, on_session: Callable[[bytes], None] = lambda _session: None) -> None:
         super().__init__()
+        self._on_session = on_session
         self._folder = folder
         self._main_thread = threading.get_ident()
         self._lock = threading.Lock()
@@ -58,6 +60,7 @@ class JobConsole(Console):
                 self._message_count += 1
         elif isinstance(session := data.get("session"), bytes):
             update_record(self._folder, session=session.hex())
+            self._on_session(session)
 
     def result(self, data: Mapping[str, object]) -> None:
         """Keep the facts that the web UI shows."""
@@ -129,7 +132,7 @@ def main(directory: str, job: str) -> int:
     entrypoint.open_streams()
     home = Home(Path(directory))
     order = json.load(sys.stdin)
-    console = JobConsole(home.jobs / job)
+    console = JobConsole(home.jobs / job, partial(log_job_session, home, job))
 
     def work() -> int:
         secrets = open_vault(bytes.fromhex(order["keys"]), None)

@@ -79,6 +79,15 @@ def log_host_command(home: Home, actor: str, session: bytes, order: "HostCommand
     threading.Thread(target=AdminLog(home.admin_log).try_append, args=(event,)).start()
 
 
+def log_job_session(home: Home, job: str, session: bytes) -> None:
+    """Log the session that a job has opened, which did not exist yet when the web UI logged the job's start."""
+    from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
+    from node.admin_log.writer import AdminLog
+
+    event = AdminEvent(NODE, NODE, "open session", SUCCEEDED, {"session": session.hex(), "job": job})
+    threading.Thread(target=AdminLog(home.admin_log).try_append, args=(event,)).start()
+
+
 class _CommandLog:
     """Appends a command's entries, and warns once if that fails."""
 

@@ -79,12 +79,12 @@ def logs(action: str, *verbs: str, verb_alone: bool = False, once_per: Callable[
 
 NOT_LOGGED: Final = Depends(RouteLog(None))
 """The declaration of a route that changes nothing and reveals no recorded content."""
+UNDECLARED: Final = RouteLog("undeclared route")
 
 
 def declared_log(route: Any) -> RouteLog:
-    """Return a route's declaration. Raises ValueError unless it has exactly one."""
-    (declared,) = (each.dependency for each in route.dependencies if isinstance(each.dependency, RouteLog))
-    return declared
+    """Return a route's declaration."""
+    return next((each.dependency for each in route.dependencies if isinstance(each.dependency, RouteLog)), UNDECLARED)
 
 
 def viewed_session(request: Request) -> str:
@@ -270,7 +270,8 @@ class _LoggedRequest:
             await self._append(event, is_required=True)
             return
         login = "" if who is None else who.csrf  # an account may be in use in two browsers
-        key = (event.actor, login, event.action, hashlib.sha256(subject.encode()).hexdigest())
+        read = f"{subject} {event.details.get('session')}"  # the same search may find other sessions
+        key = (event.actor, login, event.action, hashlib.sha256(read.encode()).hexdigest())
         async with self._viewings.lock:
             if not self._viewings.continues(key):
                 await self._append(event, is_required=True)

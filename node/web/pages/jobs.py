@@ -21,7 +21,7 @@ from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.policies import policy_names, policy_path
 from node.web.pages.remote import listed_guests, render_remote
 from node.web.rendering import page, see_other
-from node.web.request_log import NOT_LOGGED, logs
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from pipeline.proofs.rights import CONTROL
 
 router: Final = APIRouter(prefix="/remote", dependencies=[needs(Scope.OPERATE), requires_login])
@@ -99,7 +99,8 @@ async def _start(request: Request, ask: DaemonClient, command: str, sent: Mappin
         await check_totp_if_remote(request)
         if command == SHARE:
             await _refuse_if_guests_have_control(ask)
-        await ask(START_JOB, await ask.run_in_thread(_arguments, command, sent))
+        started = await ask(START_JOB, await ask.run_in_thread(_arguments, command, sent))
+        add_log_details(request, job=started["job"])
     except CommandError as error:
         return await _render_form(request, ask, command, sent, str(error))
     return see_other("/remote")

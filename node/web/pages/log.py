@@ -1,6 +1,8 @@
 """The page of the administrative log."""
 
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Request
@@ -9,8 +11,9 @@ from fastapi.responses import Response, StreamingResponse
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
 from node.admin_log.verification import verify_folder
-from node.exits import UsageError
+from node.exits import CommandError, UsageError
 from node.home.data_directory import Home
+from node.sessions.index.lookup_client import annotations_of
 from node.web.accounts import Scope
 from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
@@ -21,6 +24,16 @@ from node.web.session_pages.sessions import selection
 
 PAGE: Final = 100
 FILTERS: Final = ("search", "session", "outcome", "from", "to")
+_CAUSES: Final = {
+    "400": "invalid input",
+    "401": "no valid login or token",
+    "403": "not permitted, or wrong credentials",
+    "404": "not found",
+    "409": "could not be done as requested",
+    "429": "too many requests",
+    "503": "unavailable",
+}
+"""The meaning of each status. The error's own message is not logged, because it may quote a secret."""
 
 router: Final = APIRouter(prefix="/log", dependencies=[needs(Scope.READ_LOG)])
 
@@ -32,7 +45,13 @@ def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[s
     except UsageError as error:
         return {"entries": [], "next": None, "wrong": str(error)}
     query = LogQuery(asked["search"], asked["session"], asked["outcome"], dates.begin, dates.end)
-    return {**search_log(home.admin_log, query, PAGE, before), "wrong": ""}
+    found = search_log(home.admin_log, query, PAGE, before)
+    named = {entry["details"].get("session", "") for entry in found["entries"]}
+    labels = dict[str, str]()
+    with suppress(CommandError):  # the log must be readable without the session index
+        annotated = annotations_of(home.path, [name for name in named if re.fullmatch("[0-9a-f]{64}", name)])
+        labels = {session: annotations["label"] for session, annotations in annotated.items()}
+    return {**found, "labels": labels, "causes": _CAUSES, "wrong": ""}
 
 
 @router.get("", dependencies=[NOT_LOGGED])

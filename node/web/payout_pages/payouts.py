@@ -49,7 +49,7 @@ from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
-from node.web.request_log import logs
+from node.web.request_log import add_log_details, logs
 
 router: Final = APIRouter(prefix="/payouts")
 _Amount = TypeVar("_Amount")
@@ -174,8 +174,9 @@ async def send_batch(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/pause", dependencies=[*PAYS, logs("pause payouts", "stop")])
-async def pause_payouts(ask: DaemonClientDep, sent: Form) -> Response:
+async def pause_payouts(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Pause or resume all payouts."""
+    add_log_details(request, choice="pause" if sent["do"] == "stop" else "resume")
     await ask(PAUSE_PAYOUTS, PausePayoutsArguments(pause=sent["do"] == "stop"))
     return see_other("/payouts")
 

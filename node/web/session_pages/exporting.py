@@ -14,7 +14,7 @@ from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import bundle_warnings, playable_download
 from node.web.rendering import page
-from node.web.request_log import NOT_LOGGED, logs
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.session_pages.session import session_heading
 
 router: Final = APIRouter(dependencies=[needs(Scope.READ_PROOFS)])
@@ -51,6 +51,7 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, wanted: s
 async def export_video(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Stream the player's video as a download."""
     session = (await ask.run_in_thread(session_heading, wanted))["session"]
+    add_log_details(request, session=session, what="video")
     answer = await video(request, session)
     answer.headers["content-disposition"] = f'attachment; filename="lucid-{session[:16]}.mp4"'
     return answer

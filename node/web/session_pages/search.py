@@ -22,10 +22,10 @@ from node.search.calls import (
 )
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
-from node.web.daemon_client import DaemonClientDep
+from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.openapi import result_model
 from node.web.rendering import page, see_other
-from node.web.request_log import logs
+from node.web.request_log import add_log_details, logs
 
 router: Final = APIRouter()
 api_router: Final = APIRouter()
@@ -40,6 +40,7 @@ _ACTIONS: Final[dict[str, SearchIndexingArguments]] = {"on": {"enabled": True}, 
     responses={200: {"model": result_model(SearchResults)}},
 )
 async def search(
+    request: Request,
     ask: DaemonClientDep,
     who: Authenticated,
     q: Annotated[str, Query(description="The words to find. Without any, only `index` is filled in.")] = "",
@@ -55,7 +56,7 @@ async def search(
     """
     content = Scope.WATCH in who.scopes
     arguments = SearchArguments(query=q, content=content, kind=kind, session=session, limit=limit, after=after)
-    return JSONResponse(await ask(SEARCH, arguments))
+    return JSONResponse(await _find(request, ask, arguments))
 
 
 @router.get("/search", dependencies=[_LOGS_SEARCH])
@@ -70,7 +71,8 @@ async def search_sessions(
 ) -> Response:
     """Show the search form, one page of results, and the state of the index."""
     content = Scope.WATCH in who.scopes
-    results = await ask(SEARCH, SearchArguments(query=q, content=content, kind=kind, session=session, after=after))
+    arguments = SearchArguments(query=q, content=content, kind=kind, session=session, after=after)
+    results = await _find(request, ask, arguments)
 
     def link(**changes: str) -> str:
         chosen = {"q": q, "kind": kind, "session": session} | changes
@@ -89,6 +91,14 @@ async def search_sessions(
         clock=clock,
         split=lambda text: _split_at_words(text, q.split()),
     )
+
+
+async def _find(request: Request, ask: DaemonClient, arguments: SearchArguments) -> SearchResults:
+    """Search, and log the sessions whose text the client gets to see."""
+    results = await ask(SEARCH, arguments)
+    if results["sessions"]:
+        add_log_details(request, session=" ".join(found["session"] for found in results["sessions"]))
+    return results
 
 
 def _split_at_words(text: str, words: list[str]) -> list[str]:

@@ -6,13 +6,17 @@ import os
 import pty
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from node import cli
 from node.admin_log.files import LogFiles
-from node.commands.logged import READ_ONLY, ROUTINE, WITHOUT_HOME, is_logged, local_actor
+from node.commands import options
+from node.commands.job import JobConsole
+from node.commands.logged import local_actor, log_job_session, run_logged
+from node.console import Console
 from node.health.check_home import check_admin_log
 from node.home.data_directory import Home
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -22,19 +26,61 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
-def test_every_command_is_logged_unless_it_is_exempt_by_name(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    commands = [command for command in cli.parser().walk() if command.get_default("handler")]
-    names = {command.get_default("command_name") for command in commands}
-    assert names == {command.prog.removeprefix("lucid-node ") for command in commands}
-    assert names >= READ_ONLY | ROUTINE
-    assert {name.split()[0] for name in names} >= WITHOUT_HOME
-    for name in filter(is_logged, names):
-        (command,) = (command for command in commands if command.get_default("command_name") == name)
-        arguments = {action.dest: None for action in command._actions} | {"folder": str(home), "keeps_root": True}
-        parsed = argparse.Namespace(**arguments | {"home": str(home), "handler": lambda *_: 0, "command_name": name})
-        monkeypatch.setattr(cli.CommandParser, "parse_args", lambda *_, parsed=parsed: parsed)
+def test_every_command_declares_its_entry(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = LogFiles(Home(home).admin_log)
+    logged = set[str]()
+    for command in cli.parser().walk():
+        if command.get_default("handler") is None:
+            continue
+        name = command.prog.removeprefix("lucid-node ")
+        assert isinstance(command.get_default("declared"), options.DeclaredHandler), name
+        arguments = {action.dest: None for action in command._actions} | command._defaults
+        arguments |= {"home": str(home), "folder": str(home), "keeps_root": True, "handler": lambda *_: 0}
+        monkeypatch.setattr(cli.CommandParser, "parse_args", lambda *_, given=arguments: argparse.Namespace(**given))
+        before = files.last()
         assert cli.main([]) == 0
-        assert LogFiles(Home(home).admin_log).last()["action"] == name
+        if files.last() != before:
+            assert files.last()["action"] == name
+            logged.add(name)
+    assert logged >= {"delete", "extract", "search", "keys export", "backup forget", "backup unlock", "backup restore"}
+    assert logged.isdisjoint({"status", "log", "backup", "backup list", "release publish"})
+
+
+def test_destructive_backup_commands_are_logged(typed: Typed, home: Path, tmp_path: Path) -> None:
+    (destination := tmp_path / "place").mkdir()
+    snapshot = typed("backup", "--to", destination, "--init")[1]["snapshot"]
+    typed("backup", "forget", "--to", destination, "--snapshot", snapshot)
+    typed("backup", "unlock", "--to", destination, "--all")
+    started = [entry for entry in LogFiles(Home(home).admin_log).newest_first() if entry["outcome"] == "started"]
+    assert [(entry["action"], entry["details"]) for entry in started[:3]] == [
+        ("backup unlock", {"all": "yes"}),
+        ("backup forget", {"snapshot": snapshot}),
+        ("backup", {"init": "yes"}),
+    ]
+
+
+def test_an_interrupted_command_names_every_session(typed: Typed, home: Path, tmp_path: Path) -> None:
+    sessions = [number.to_bytes(32, "little") for number in range(20_000)]
+
+    def work(_args: argparse.Namespace, _home: Home, console: Console) -> int:
+        console.log_sessions(sessions[:2])
+        console.log_sessions(sessions[1:])
+        raise KeyboardInterrupt
+
+    args = argparse.Namespace(handler=work, declared=options.logged(work), command_name="hold", actor="user:ann")
+    with pytest.raises(KeyboardInterrupt):
+        run_logged(args, Home(home), Console())
+    (entry,) = typed("log", "--session", sessions[-1].hex())[1]["entries"]
+    assert (entry["outcome"], entry["details"]["session"].split()) == ("failed", [each.hex() for each in sessions])
+    typed("log", "export", "--out", tmp_path / "log.jsonl")
+    assert typed("verify", tmp_path / "log.jsonl")[1]["faults"] == []
+
+
+def test_a_job_logs_its_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("threading.Thread.start", lambda thread: thread.run())
+    monkeypatch.setattr("node.commands.job.update_record", lambda *_, **__: None)
+    JobConsole(tmp_path, partial(log_job_session, Home(tmp_path), "7")).report("Recording", session=bytes(32))
+    assert LogFiles(Home(tmp_path).admin_log).last()["details"] == {"session": "00" * 32, "job": "7"}
 
 
 def test_commands_are_logged_with_their_outcome(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:

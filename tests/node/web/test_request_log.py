@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 import trio
-from fastapi.routing import iter_route_contexts
+from fastapi.routing import APIRoute, iter_route_contexts
 
 from consensus.signing import KeyPair
 from node.admin_log.entries import REFUSED, AdminEvent
@@ -19,8 +19,9 @@ from node.home.data_directory import Home
 from node.web.accounts import STEP_S, Scope, code_at
 from node.web.auth import RequestRateLimiter
 from node.web.pages.log import PAGE
-from node.web.request_log import BURST, ESSENTIAL, INTERVAL_S, KINDS_LISTED, RefusalLog
-from tests.node.web.test_app import bearer, served, signed_in
+from node.web.request_log import BURST, ESSENTIAL, INTERVAL_S, KINDS_LISTED, UNDECLARED, RefusalLog, declared_log
+from node.web.setup.routes import router as setup_router
+from tests.node.web.test_app import Node, bearer, served, signed_in
 from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
@@ -42,6 +43,56 @@ def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
     assert len(endpoints) > 30
     client.app.state.pace = RequestRateLimiter(10_000, 10_000)
     return endpoints
+
+
+async def test_every_route_declares_its_entry(tmp_path: Path) -> None:
+    async with served(tmp_path) as (client, _, _):
+        client.app.add_api_route("/forgotten", lambda: None)
+        contexts = iter_route_contexts([*client.app.routes, *setup_router.routes])
+    routes = [context.original_route for context in contexts if isinstance(context.original_route, APIRoute)]
+    assert len(routes) > 130
+    assert [route.path for route in routes if declared_log(route) is UNDECLARED] == ["/forgotten"]
+    changes = [declared_log(route) for route in routes if route.methods != {"GET"}]
+    assert all(change.action and change.once_per is None for change in changes)
+    assert {change.action_for(verb) for change in changes for verb in ("", *change.verbs)} >= ESSENTIAL
+
+
+async def test_a_request_cannot_rename_its_entry(tmp_path: Path) -> None:
+    async with served(tmp_path) as (client, accounts, _):
+        headers = {"x-csrf": await signed_in(client, accounts), "authorization": "Basic cHJveHk6"}
+        for path, verb, action in (
+            (f"/sessions/{SESSION}/delete", "nothing", "delete"),
+            (f"/sessions/{SESSION}", "delete", "annotate"),
+            ("/remote", "deny", "desk deny"),
+        ):
+            await client.post(path, data={"do": verb}, headers=headers)
+            entry = LogFiles(Home(tmp_path).admin_log).last()
+            assert (entry["action"], entry["via"]) == (action, "web")
+
+
+async def test_a_search_names_the_sessions_that_it_shows(tmp_path: Path) -> None:
+    found = iter([[SESSION], [SESSION], [SESSION, "cd" * 32]])
+
+    async def search(_request: object) -> dict[str, object]:
+        return {"sessions": [{"session": session} for session in next(found)]}
+
+    async with served(tmp_path) as (client, accounts, node):
+        node.control.add("search", search)
+        token = bearer(accounts, Scope.READ_SESSIONS)
+        for _ in range(3):
+            await client.get("/api/v1/search?q=salary", headers=token)
+    assert [entry[3] for entry in logged(tmp_path)] == [{"session": SESSION}, {"session": f"{SESSION} {'cd' * 32}"}]
+
+
+async def test_the_page_adds_labels_and_causes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def annotations(_node: Node, request: Any) -> dict[str, object]:
+        return {"sessions": [{"session": session, "label": "<Monday>"} for session in request.args["sessions"]]}
+
+    monkeypatch.setattr(Node, "annotations", annotations)
+    async with served(tmp_path) as (client, accounts, _):
+        await client.post(f"/sessions/{SESSION}", data={"do": "label", "csrf": await signed_in(client, accounts)})
+        shown = (await client.get("/log")).text
+    assert ("&lt;Monday&gt;" in shown, "400: invalid input" in shown) == (True, True)
 
 
 async def test_every_changing_route_refuses_a_reviewer_and_logs_it(
@@ -131,8 +182,10 @@ async def test_a_viewing_is_one_entry_and_each_download_another(
                 nursery.start_soon(fetch, at)
         await client.get(video, headers=auditor)
         for _ in range(2):
-            await client.get(f"/api/v1/sessions/{session}/proof?chunks=true", headers=auditor)
-        await client.get(f"/proof/{accounts.link_proof(session)}")
+            await client.get(f"/api/v1/sessions/{session}/proof?chunks=true", headers=auditor | {"range": "bytes=0-"})
+            await client.get(f"/proof/{accounts.link_proof(session)}")
+        exporter = {"authorization": f"Bearer {accounts.issue_token('all', frozenset(Scope))}", "range": "bytes=0-9"}
+        await client.get(f"/sessions/{session[:8]}/video.mp4", headers=exporter)
         monkeypatch.setattr("node.web.request_log.VIEWING_S", 0)
         await fetch(0)
     viewing = ("token:watch", "watch", "succeeded", {"session": session})
@@ -140,9 +193,8 @@ async def test_a_viewing_is_one_entry_and_each_download_another(
     assert logged(tmp_path)[1:] == [
         viewing,
         ("token:read_proofs", "watch", "refused", {"session": session, "status": "403"}),
-        export,
-        export,
-        ("anonymous", "open proof link", "succeeded", {"session": session}),
+        *[export, ("anonymous", "open proof link", "succeeded", {"session": session})] * 2,
+        ("token:all", "export", "succeeded", {"session": session, "what": "video"}),
         viewing,
     ]
 
@@ -153,9 +205,12 @@ async def test_a_flood_of_failures_is_counted(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr("node.web.request_log.INTERVAL_S", 0)
     for number in range(BURST + 1000):
         await refusals.add(AdminEvent("anonymous", "web", "sign in", REFUSED, {"name": f"guess{number}"}))
-    while len(logged(tmp_path)) == BURST:
+    await refusals.add(AdminEvent("anonymous", "web", "delete", REFUSED, {}))
+    while len(logged(tmp_path)) < BURST + 2:
         await trio.sleep(0.01)
-    *single, (_, action, _, summary) = logged(tmp_path)
+    entries = logged(tmp_path)
+    entries.remove(("anonymous", "many requests", REFUSED, {"count": "1", "requests": "delete (1)"}))
+    *single, (_, action, _, summary) = entries
     assert (len(single), action, summary["count"]) == (BURST, "many requests", "1000")
     assert summary["requests"].startswith(f"others ({1000 - KINDS_LISTED}), sign in as guess{BURST} (1)")
 
@@ -173,7 +228,7 @@ async def test_the_page_and_the_api_list_export_and_verify_the_log(tmp_path: Pat
         await signed_in(client, accounts, "reviewer")
         AdminLog(folder, KeyPair.from_seed(bytes(32))).sign()
         first = (await client.get("/log?search=ann+hold&verify=true")).text
-        assert (first.count("&lt;b&gt;case"), "The log is intact: 105 entries" in first) == (PAGE, True)
+        assert (first.count("&lt;b&gt;case"), "The log is intact: 107 entries" in first) == (PAGE, True)
         older = re.search(r'rel="next" href="(.*?)"', first)[1].replace("&amp;", "&")
         assert re.findall(r"case \d+", (await client.get(older)).text) == ["case 0"]
         assert 'role="alert"' in (await client.get("/log?from=never")).text
@@ -188,6 +243,6 @@ async def test_the_page_and_the_api_list_export_and_verify_the_log(tmp_path: Pat
 
         segment = LogFiles(folder).segment_for(1)
         segment.write_bytes(b"".join(segment.read_bytes().splitlines(keepends=True)[:50]))
-        assert "the signed entry 105 was removed" in (await client.get("/log?verify=true")).text
+        assert "the signed entry 107 was removed" in (await client.get("/log?verify=true")).text
         gone = await client.get("/api/v1/log/export", params={"after": whole.headers["lucid-cursor"]}, headers=siem)
         assert gone.status_code == 409
