@@ -28,7 +28,7 @@ from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
-from node.sessions.deletions.worker import enforce_retention
+from node.sessions.deletions.worker import enforce_retention, finish_deletions
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.open_sessions import OpenSessions
@@ -166,6 +166,7 @@ class StandaloneDaemon:
             tasks.keep("sessions", self._close_abandoned)
             tasks.keep("holds", self._protect_held_chunks)
             tasks.keep("deletion", self._delete_expired)
+            tasks.keep("erasure", partial(finish_deletions, self._deletions))
             self._log.info("node.up", node=self.me, network="none")
             task_status.started()
 

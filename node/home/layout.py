@@ -6,8 +6,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 from consensus.ids import SessionId
+
+JOB_RECORD: Final = "record"
+"""The file in a job's directory that names its session (node/jobs/directory)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,15 +86,15 @@ class SearchDirectory:
     def remove(self, session: SessionId) -> None:
         """Remove a session's part of the index."""
         if self.of(session).exists():
-            _remove_tree(self.of(session))
+            remove_tree(self.of(session))
             self.touch()
 
     def remove_all(self) -> None:
         """Remove the whole index."""
-        _remove_tree(self.path)
+        remove_tree(self.path)
 
 
-def _remove_tree(path: Path) -> None:
+def remove_tree(path: Path) -> None:
     """Remove a directory, even if another process is adding a file to it or is removing it too."""
     import shutil  # slow to import, and every command imports this module
 

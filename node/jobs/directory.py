@@ -19,11 +19,12 @@ from typing import Final
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError, UsageError
 from node.files.file_lock import file_lock
+from node.home.layout import JOB_RECORD
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from pipeline import durable
 from pipeline.clock import wall_ms
 
-RECORD_FILE: Final = "record"
+RECORD_FILE: Final = JOB_RECORD
 ENDED_KEPT: Final = 5
 """The number of ended jobs whose outcome is kept when another job starts."""
 ANSWER_S: Final = 3.0

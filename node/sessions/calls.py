@@ -257,6 +257,30 @@ RELEASE: Final = DaemonCall(
 )
 
 
+class AnnotateArguments(TypedDict):
+    """The arguments of `annotate`."""
+
+    sessions: Annotated[list[str], "Session IDs or ID prefixes."]
+    action: Annotated[str, "`label`, `hold` or `release`."]
+    text: Annotated[str, "The label or the reason."]
+    actor: NotRequired[Annotated[str, "Who releases the holds."]]
+
+
+class AnnotationChanges(TypedDict):
+    """The result of `annotate`."""
+
+    sessions: list[AnnotationChange]
+
+
+ANNOTATE: Final = DaemonCall(
+    "annotate",
+    AnnotateArguments,
+    AnnotationChanges,
+    "Label, hold or release several sessions: all or none.",
+    early=True,
+)
+
+
 class AnnotationsArguments(TypedDict):
     """The arguments of `annotations`."""
 
@@ -468,6 +492,24 @@ class DeleteResult(TypedDict):
 
 DELETE: Final = DaemonCall(
     "delete", DeleteArguments, DeleteResult, "Delete a session.", http=HttpRoute("POST", "operate", log_as="delete")
+)
+
+
+class DeleteSessionsArguments(TypedDict):
+    """The arguments of `delete_sessions`."""
+
+    sessions: Annotated[list[Hex], "Full session IDs."]
+    reason: NotRequired[Annotated[str, "One line, stored in each deletion record."]]
+
+
+class DeleteResults(TypedDict):
+    """The result of `delete_sessions`."""
+
+    sessions: list[DeleteResult]
+
+
+DELETE_SESSIONS: Final = DaemonCall(
+    "delete_sessions", DeleteSessionsArguments, DeleteResults, "Delete several sessions."
 )
 
 

@@ -9,7 +9,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
-from node.home.layout import Journals, SearchDirectory
+from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from node.sessions.recording.spool import has_spool, import_spool
 from node.sessions.records import SessionRecords, StoreLedger, load_open
@@ -44,6 +44,8 @@ class SessionLibrary:
     timestamps: TimestampFiles
     admin_log: AdminLog
     search: SearchDirectory
+    records: RecordPaths
+    jobs: Path
 
     def storage(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""

@@ -36,33 +36,50 @@ def ask_or_run_locally(
     A daemon that is starting holds the store but does not serve the call yet, so the call is retried. `register`
     adds the handlers of a feature that this package cannot import.
     """
-    from node.store import StoreBusyError
-
-    home.check()
-    secrets = None
-    until = time.monotonic() + PATIENCE_S
-    while True:
-        try:
-            return ask(home.path, call, asked)
-        except DaemonStartingError:
-            if time.monotonic() > until:
-                raise
-            time.sleep(RETRY_S)
-            continue
-        except NoDaemonError:
-            secrets = secrets or _unlock(home, passphrase_file)
-        try:
-            return cast("_Result", _run_without_daemon(home, secrets, call.name, asked, register))
-        except StoreBusyError as error:
-            if time.monotonic() > until:
-                raise UnavailableError(str(error)) from error
-            time.sleep(RETRY_S)
+    return NodeCaller(home, passphrase_file).ask(call, asked, register)
 
 
-def _unlock(home: Home, passphrase_file: str | None) -> "Secrets":
-    from node.wallet.passphrases import unlock
+class NodeCaller:
+    """Makes several calls like `ask_or_run_locally`, and asks for the passphrase at most once."""
 
-    return unlock(home, passphrase_file)
+    def __init__(self, home: Home, passphrase_file: str | None) -> None:
+        self.home = home
+        self._passphrase_file = passphrase_file
+        self.secrets: Secrets | None = None
+        """The keys, once they were needed because no daemon is running."""
+
+    def unlock(self) -> "Secrets":
+        """Return the keys. Raises CommandError."""
+        from node.wallet.passphrases import unlock
+
+        self.secrets = self.secrets or unlock(self.home, self._passphrase_file)
+        return self.secrets
+
+    def ask(
+        self, call: DaemonCall[_Arguments, _Result], asked: _Arguments, register: _Register = lambda *_: None
+    ) -> _Result:
+        """Return the result of a call. Raises CommandError."""
+        from node.store import StoreBusyError
+
+        home = self.home
+        home.check()
+        until = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return ask(home.path, call, asked)
+            except DaemonStartingError:
+                if time.monotonic() > until:
+                    raise
+                time.sleep(RETRY_S)
+                continue
+            except NoDaemonError:
+                secrets = self.unlock()
+            try:
+                return cast("_Result", _run_without_daemon(home, secrets, call.name, asked, register))
+            except StoreBusyError as error:
+                if time.monotonic() > until:
+                    raise UnavailableError(str(error)) from error
+                time.sleep(RETRY_S)
 
 
 def _run_without_daemon(
@@ -71,8 +88,10 @@ def _run_without_daemon(
     import trio
 
     from node.control.server import ControlServer
+    from node.sessions.calls import ANNOTATE, DELETE_SESSIONS, RELEASE
     from node.sessions.deletions.api import DeletionApi
     from node.sessions.deletions.deletion import SessionDeleter
+    from node.sessions.deletions.queries import needs_cleanup
     from node.sessions.index.annotation_api import AnnotationApi, run_locally
     from node.sessions.index.annotations import Annotations
     from node.sessions.open_home import open_for_writing
@@ -83,9 +102,15 @@ def _run_without_daemon(
             annotations = Annotations(opened.store, opened.chunks, secrets)
             control = ControlServer(home.path)  # only its table of handlers is used
             AnnotationApi(opened.store, annotations, wall_ms).register(control)
-            DeletionApi(SessionDeleter(opened.library, annotations, wall_ms)).register(control)
+            deletions = SessionDeleter(opened.library, annotations, wall_ms)
+            DeletionApi(deletions).register(control)
             register(opened, annotations, control)
-            return await run_locally(control.calls[call], asked)
+            result = await run_locally(control.calls[call], asked)
+            if call == DELETE_SESSIONS.name:
+                await opened.remove_offloaded()
+            elif call in (RELEASE.name, ANNOTATE.name) and needs_cleanup(opened.store):
+                await deletions.finish()  # a hold may have kept the annotations of a deleted session
+            return result
 
     try:
         return trio.run(run_call)

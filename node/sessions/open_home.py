@@ -1,19 +1,20 @@
 """A data directory opened for writing by the one process that owns its store: the daemon, or briefly a command."""
 
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
 import trio
 
 from node.admin_log.writer import AdminLog
+from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.library import SessionLibrary, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
-from node.sessions.storage.tiers import chunks_of
+from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.timestamps.files import TimestampFiles
 from node.store import Store
 from node.store.chunks.files import ChunkFiles
@@ -45,7 +46,19 @@ class OpenHome:
             TimestampFiles(self.home.timestamps),
             admin_log,
             self.home.search,
+            self.home.records,
+            self.home.jobs,
         )
+
+    async def remove_offloaded(self) -> None:
+        """Remove deleted chunks from `store.chunks_to`, for a command. What cannot be removed now stays queued."""
+        if self.config.store_chunks_to:
+            from node.sessions.storage.offload import ChunkOffloader
+
+            with suppress(CommandError, OSError):
+                settings = offload_settings(self.home)
+                offloader = ChunkOffloader(settings, self.secrets.identity_seed, self.store, self.chunks)
+                await trio.to_thread.run_sync(offloader.remove_deleted)
 
 
 @asynccontextmanager

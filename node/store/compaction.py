@@ -14,7 +14,7 @@ from typing import Final
 import lmdb
 
 from node.files.file_lock import open_lock, try_lock_first_byte
-from node.store.integrity import DATA, is_truncated
+from node.store.integrity import COMPACTION_REQUEST, DATA, is_truncated
 from node.store.reading import free_bytes
 from pipeline.durable import sync
 
@@ -54,28 +54,34 @@ def install_successor(path: Path) -> int | None:
             return None
         (folder / DATA).replace(path / DATA)
         sync(path)
+        (path / COMPACTION_REQUEST).unlink(missing_ok=True)
         on_failure.pop_all()
     shutil.rmtree(folder, ignore_errors=True)
     return lock
 
 
 def compact_store(path: Path) -> int | None:
-    """Compact a closed store if that is worthwhile and the disk has space for a copy.
+    """Compact a closed store if that is worthwhile or was requested, and the disk has space for a copy.
 
     Return a lock descriptor, to be closed once the store is, or None if nothing was done.
     """
     shutil.rmtree(path / "next", ignore_errors=True)
     file = path / DATA
     size = file.stat().st_size if file.exists() else 0
-    if size < WORTH_BYTES:
+    is_requested = size > 0 and (path / COMPACTION_REQUEST).exists()
+    if size < WORTH_BYTES and not is_requested:
         return None
     with lmdb.open(str(path), readonly=True, create=False) as env:
-        free = 0 if is_truncated(env, path) else free_bytes(env)
-        if not should_compact(size, free) or not has_space(path, size - free):
+        if is_truncated(env, path):
+            return None
+        free = free_bytes(env)
+        if not (is_requested or should_compact(size, free)) or not has_space(path, size - free):
             return None
         env.copy(str(successor_of(path)), compact=True)
     (path / "next" / DATA).chmod(0o600)
-    return install_successor(path)
+    lock = install_successor(path)
+    shutil.rmtree(path / "next", ignore_errors=True)  # an unused copy would keep rows that are erased later
+    return lock
 
 
 def should_compact(size: int, free: int) -> bool:

@@ -115,7 +115,7 @@ class Index:
         """The keys of each session's notes, holds and bookmarks, including removed ones."""
         self._key_events = 0
         self.opaque_merges = 0
-        """The number of merged updates that may hold values which `take_changed` does not show, as they were overruled."""
+        """The number of merged updates that may hold overruled values, which `take_changed` does not show."""
         self._observed = [
             self._doc.observe(self._note_update),
             *(root.observe(partial(self._note_keys, name)) for name, root in self._roots.items() if name != "devices"),

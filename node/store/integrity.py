@@ -15,6 +15,8 @@ import lmdb
 
 from node.store import Key
 
+COMPACTION_REQUEST: Final = "compact"
+"""An empty file that exists while the free pages of the store may have erased data."""
 DATA: Final = "data.mdb"
 REDO: Final = "redo"
 """The table whose one row names the redo file (node/store/redo) and its length."""

@@ -28,7 +28,7 @@ from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
-from node.store.integrity import DATA, RECOVER_HINT, is_readable, is_truncated, set_aside
+from node.store.integrity import COMPACTION_REQUEST, DATA, RECOVER_HINT, is_readable, is_truncated, set_aside
 from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS
 from node.store.reading import page
 from node.store.residency import Residency
@@ -114,6 +114,8 @@ class LmdbStore:
                 if len(group.exceptions) > 1:
                     raise
                 raise group.exceptions[0] from group.exceptions[0].__cause__
+            if not stays:
+                await trio.to_thread.run_sync(_compact_if_requested, path, map_bytes)
         finally:
             for fd in (lock, held):
                 if fd is not None:
@@ -351,6 +353,15 @@ def _try_compact(path: Path) -> int | None:
         return compact_store(path)
     except (lmdb.Error, OSError):
         return None
+
+
+def _compact_if_requested(path: Path, map_bytes: int) -> None:
+    """Drop the free pages of a closed store, if they may have erased data."""
+    if (path / COMPACTION_REQUEST).exists() and (lock := _try_compact(path)) is not None:
+        try:
+            _environment(path, map_bytes).close()  # resets the lock file for readers that are waiting
+        finally:
+            os.close(lock)
 
 
 def _environment(path: Path, map_bytes: int) -> lmdb.Environment:

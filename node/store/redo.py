@@ -110,6 +110,11 @@ class LoggedStore:
             if ops:
                 await self._store.commit([*ops, *(self._bookmark(start) if resumable else ())])
 
+    async def drop_history(self) -> None:
+        """Remove the former values of all rows from the file. Raises NoSpaceError, OSError."""
+        async with self._lock:
+            await self._rewrite()
+
     async def _rewrite(self) -> None:
         """Replace the file by one with the current rows and all removals; the old one stays until that is complete."""
         head = REDO_MAGIC + os.urandom(REDO_ID_BYTES)

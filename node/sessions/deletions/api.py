@@ -1,9 +1,13 @@
-"""Handlers that delete sessions: `deletion_plan` previews a deletion, and `delete` deletes one session.
+"""Handlers that delete sessions: `deletion_plan` previews a deletion, and `delete` and `delete_sessions` make it.
 
 Commands run them directly when no daemon is running.
 """
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import trio
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
@@ -18,6 +22,10 @@ from node.sessions.storage.orphans import orphans_json
 from pipeline.proofs.deletion import REASON_MAX, Cause, deletion_to_json
 from pipeline.stores import NoSpaceError
 
+BURST: Final = 10
+BURST_S: Final = 60.0
+"""In a longer burst of `delete` calls, the worker erases the old copies of annotations for all of them at once."""
+
 
 class DeletionApi:
     """The handlers of the deletion calls. `freed` is called when replicas on other nodes should be released."""
@@ -25,10 +33,12 @@ class DeletionApi:
     def __init__(self, deletions: SessionDeleter, freed: Callable[[], None] = lambda: None) -> None:
         self._deletions = deletions
         self._freed = freed
+        self._recent = deque[float](maxlen=BURST)
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.DELETION_PLAN, self._plan)
         control.register(calls.DELETE, self._delete)
+        control.register(calls.DELETE_SESSIONS, self._delete_sessions)
         control.register(calls.DELETE_UNKNOWN, self._delete_unknown)
 
     async def _plan(self, request: Request[calls.DeletionPlanArguments]) -> calls.PlannedDeletions:
@@ -43,18 +53,43 @@ class DeletionApi:
 
     async def _delete(self, request: Request[calls.DeleteArguments]) -> calls.DeleteResult:
         """Delete one session, given by its full ID."""
-        reason = request.args.get("reason", "")
+        is_burst = len(self._recent) == BURST and trio.current_time() - self._recent[0] < BURST_S
+        self._recent.append(trio.current_time())
+        args = request.args
+        (done,) = await self._delete_all([args["session"]], args.get("reason", ""), old_copies=not is_burst)
+        return done
+
+    async def _delete_sessions(self, request: Request[calls.DeleteSessionsArguments]) -> calls.DeleteResults:
+        args = request.args
+        return {"sessions": await self._delete_all(args["sessions"], args.get("reason", ""), old_copies=True)}
+
+    async def _delete_all(self, named: Sequence[str], reason: str, *, old_copies: bool) -> list[calls.DeleteResult]:
         if len(reason) > REASON_MAX or not reason.isprintable():
             raise UsageError(f"the reason must be one line of at most {REASON_MAX} characters")
         try:
-            session = SessionId(bytes.fromhex(request.args["session"]))
-            done = await self._deletions.delete(session, Cause.OWNER, reason)
+            sessions = [SessionId(bytes.fromhex(name)) for name in named]
+            for session in sessions[1:]:  # a hold that was placed since the preview stops all of them
+                await self._deletions.plan(session)
+            done = [await self._commit(session, reason) for session in sessions]
         except ValueError:
             raise UsageError("a session ID must be 64 hex digits") from None
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
-        self._freed()
-        return {"session": session.hex(), "deletion": deletion_to_json(done)}
+        try:
+            await self._deletions.finish(old_copies=old_copies)
+        except (NoSpaceError, OSError) as error:
+            raise UnavailableError(f"the deletion is unfinished ({error}): correct that and delete again") from error
+        finally:
+            self._freed()
+        return done
+
+    async def _commit(self, session: SessionId, reason: str) -> calls.DeleteResult:
+        try:
+            deletion = await self._deletions.commit(session, Cause.OWNER, reason)
+        except NoSpaceError:
+            await self._deletions.finish(old_copies=False)  # frees the chunks of the sessions before this one
+            deletion = await self._deletions.commit(session, Cause.OWNER, reason)
+        return {"session": session.hex(), "deletion": deletion_to_json(deletion)}
 
     async def _delete_unknown(self, request: Request[calls.DeleteUnknownArguments]) -> calls.DeleteUnknownResult:
         """Delete the sealed files that no record refers to. With `look`, only report them.

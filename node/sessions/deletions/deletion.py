@@ -1,4 +1,4 @@
-"""Session deletion: chunks are removed locally and from storage nodes, while the signed records remain.
+"""Session deletion: the content and the annotations are removed (cleanup.py), while the signed records remain.
 
     table       key       value
     deletions   session   the signed deletion (pipeline/proofs/deletion)
@@ -10,17 +10,18 @@ conditional on there being no legal hold, so a concurrent hold either prevents t
 owner's other devices learn of the deletion through the session index.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Digest, Millis, NodeId, SessionId
+from consensus.ids import Millis, NodeId, SessionId
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, NotFoundError, UnavailableError
+from node.sessions.deletions.cleanup import DeletionCleanup
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
@@ -32,10 +33,8 @@ from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
 from node.sessions.replicas.replication_status import stale_row
 from node.store import ABSENT, CommitConflictError, Delete, Put
 from node.store.index import IndexEntry
-from pipeline.durable import sync
 from pipeline.proofs.deletion import Cause, Deletion, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import identity
-from pipeline.sealing.journal import DAMAGED
 
 
 class DeletionPlan(NamedTuple):
@@ -58,6 +57,7 @@ class SessionDeleter:
     library: SessionLibrary
     annotations: Annotations
     now: Callable[[], Millis]
+    _cleaning: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     async def plan(self, session: SessionId) -> DeletionPlan:
         """Return the effect of deleting a session.
@@ -93,6 +93,12 @@ class SessionDeleter:
 
         Raises the errors of `plan`, NoSpaceError and OSError.
         """
+        deletion = await self.commit(session, cause, reason)
+        await self.finish()
+        return deletion
+
+    async def commit(self, session: SessionId, cause: Cause, reason: str = "") -> Deletion:
+        """Delete a session like `delete`, but leave the cleanup to one call of `finish` for many sessions."""
         plan = await self.plan(session)
         if plan.deletion is not None:
             return plan.deletion
@@ -113,10 +119,9 @@ class SessionDeleter:
         try:
             await self._commit_deletion(kept, sign_deletion(deletion, secrets.identity, opening))
         except CommitConflictError:  # a concurrent legal hold or deletion was committed first
-            return await self.delete(session, cause, reason)
+            return await self.commit(session, cause, reason)
         if cause is Cause.RETENTION:  # any other deletion is logged by the command or request that asked for it
             await self._log_automatic(session, f"retention: {reason}")
-        await self.finish()
         return deletion
 
     async def _log_automatic(self, session: SessionId, reason: str) -> None:
@@ -145,35 +150,17 @@ class SessionDeleter:
             ]
         )
 
-    async def finish(self) -> int:
-        """Remove the files of deleted sessions, record the deletions in the index, and return their number."""
-        count = 0
-        async for key, value in self.library.store.scan(DELETING):
-            session = SessionId(bytes(key[0]))  # type: ignore[arg-type]
-            kept, signed = (
-                await load_one(self.library.store, session),
-                await self.library.store.get(DELETIONS, (session,)),
-            )
-            files = [Digest(value[at : at + 32]) for at in range(0, len(value), 32)]
-            files += [] if kept is None else [chunk.file for chunk in kept.chunks]
-            await trio.to_thread.run_sync(self._free, files)
-            await trio.to_thread.run_sync(self.library.timestamps.remove, session)
-            await trio.to_thread.run_sync(self.library.search.remove, session)
-            for left in self.library.journals.of(session).glob(f"*{DAMAGED}"):
-                left.unlink()
-            if signed is not None:
-                await self.annotations.edit(lambda index, s=session, d=signed: index.delete(s, d))  # type: ignore[misc]
-            await self.library.store.commit([Delete(DELETING, (session,))])
-            count += 1
-        return count
+    async def finish(self, *, old_copies: bool = True) -> int:
+        """Remove the files and annotations of deleted sessions, and return the number of sessions.
 
-    def _free(self, files: Sequence[Digest]) -> None:
-        chunks = self.library.chunks
-        folders = {chunks.path(file).parent for file in files if chunks.path(file).exists()}
-        for file in files:
-            chunks.delete(file)
-        for folder in folders:
-            sync(folder)
+        Erasing the `old_copies` of annotations takes time in proportion to the whole store.
+        """
+        cleanup = DeletionCleanup(self.library, self.annotations)
+        async with self._cleaning:
+            count = await cleanup.remove_sessions()
+            if old_copies:
+                await cleanup.erase_old_copies()
+        return count
 
     async def apply_remote_deletions(self) -> list[SessionId]:
         """Apply the deletions made on the owner's other devices, and return the affected sessions."""

@@ -10,7 +10,9 @@ from consensus.encoding import decode
 from consensus.ids import SessionId
 from node.console import format_count, size
 from node.sessions.calls import SessionRow
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
 from node.sessions.records import RowSource
+from node.store import Store
 from pipeline.proofs.deletion import Deletion, read_deletion
 
 DELETIONS: Final = "deletions"
@@ -28,6 +30,17 @@ def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
     """Return the deletion of a session, or None if it is not deleted."""
     signed = reader.get(DELETIONS, (session,))
     return None if signed is None else read_deletion(signed)
+
+
+def cleaned_count(store: Store) -> int:
+    """Return the number of deleted sessions whose files and annotations were removed."""
+    return int.from_bytes(store.peek(CATALOG, ERASED_COUNT) or b"", "big")
+
+
+def needs_cleanup(store: Store) -> bool:
+    """Return whether `SessionDeleter.finish` has work to do."""
+    is_erasing = any(store.peek(CATALOG, step) is not None for step in (ERASE_BODIES, ERASE_FILES))
+    return is_erasing or store.count(DELETING) > 0 or cleaned_count(store) != store.count(DELETIONS)
 
 
 def adjust_for_deletion(row: SessionRow, deletion: Deletion | None) -> SessionRow:

@@ -12,7 +12,7 @@ from consensus.ids import Digest
 from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.queries import LEAVING
+from node.sessions.deletions.queries import LEAVING, needs_cleanup
 from node.sessions.deletions.retention import Retention
 from node.store import Delete
 
@@ -47,6 +47,7 @@ class DeletionWorker:
         await self._deletions.finish()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._release)
+            nursery.start_soon(finish_deletions, self._deletions)
             nursery.start_soon(enforce_retention, self._retention, self._log, self.wake)
 
     async def _release(self) -> None:
@@ -71,6 +72,14 @@ class DeletionWorker:
             await store.commit([Delete(LEAVING, key)])
             count += 1
         return count
+
+
+async def finish_deletions(deletions: SessionDeleter) -> None:
+    """Erase what was postponed or has arrived from another device, once a minute until cancelled."""
+    while True:
+        await trio.sleep(POLL_S)
+        if needs_cleanup(deletions.library.store):
+            await deletions.finish()
 
 
 async def enforce_retention(retention: Retention, log: EventLog, on_deleted: Callable[[], None] = lambda: None) -> None:

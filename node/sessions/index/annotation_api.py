@@ -4,7 +4,7 @@ They need an open data directory but no network, so commands run them directly w
 """
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,13 +15,16 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.sessions.index.entry_json import entry_json
 from node.store import Store
-from node.store.index import HoldRelease, Index, IndexEntry
+from node.store.index import Body, HoldRelease, Index, IndexEntry
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
+
+_Edit = Callable[[SessionId, IndexEntry], Change]
 
 
 class AnnotationApi:
@@ -37,6 +40,7 @@ class AnnotationApi:
         control.register(calls.NOTE, self._note)
         control.register(calls.HOLD, self._hold)
         control.register(calls.RELEASE, self._release)
+        control.register(calls.ANNOTATE, self._annotate)
         control.register(calls.ANNOTATIONS, self._all)
         control.register(calls.BOOKMARKS, self._bookmarks)
         control.register(calls.ADD_BOOKMARK, self._add_bookmark)
@@ -44,10 +48,7 @@ class AnnotationApi:
         control.register(calls.DEVICES, self._devices)
 
     async def _label(self, request: Request[calls.SessionTextArguments]) -> calls.AnnotationChange:
-        text = request.args["text"]
-        return await self._apply(
-            request.args["session"], lambda session, _entry: lambda index: index.label(session, text)
-        )
+        return await self._apply(request.args["session"], self._edit("label", request.args["text"]))
 
     async def _note(self, request: Request[calls.SessionTextArguments]) -> calls.AnnotationChange:
         text = request.args["text"]
@@ -56,19 +57,32 @@ class AnnotationApi:
         )
 
     async def _hold(self, request: Request[calls.HoldArguments]) -> calls.AnnotationChange:
-        reason = request.args.get("reason", "")
-
-        def change(session: SessionId, entry: IndexEntry) -> Change:
-            held = any(hold.text == reason for hold in entry.holds)
-            return lambda index: None if held else index.hold(session, self._now(), reason)
-
-        return await self._apply(request.args["session"], change)
+        return await self._apply(request.args["session"], self._edit("hold", request.args.get("reason", "")))
 
     async def _release(self, request: Request[calls.ReleaseArguments]) -> calls.AnnotationChange:
-        release = HoldRelease(self._now(), request.args.get("actor", ""), request.args.get("reason", ""))
-        return await self._apply(
-            request.args["session"], lambda session, _entry: lambda index: index.release(session, release)
-        )
+        args = request.args
+        return await self._apply(args["session"], self._edit("release", args.get("reason", ""), args.get("actor", "")))
+
+    async def _annotate(self, request: Request[calls.AnnotateArguments]) -> calls.AnnotationChanges:
+        args = request.args
+        edit = self._edit(args["action"], args["text"], args.get("actor", ""))
+        return {"sessions": await self._apply_to_all(args["sessions"], edit)}
+
+    def _edit(self, action: str, text: str, actor: str = "") -> _Edit:
+        def hold(session: SessionId, entry: IndexEntry) -> Change:
+            held = any(hold.text == text for hold in entry.holds)
+            return lambda index: None if held else index.hold(session, self._now(), text)
+
+        match action:
+            case "label":
+                return lambda session, _entry: lambda index: index.label(session, text)
+            case "hold":
+                return hold
+            case "release":
+                release = HoldRelease(self._now(), actor, text)
+                return lambda session, _entry: lambda index: index.release(session, release)
+            case _:
+                raise UsageError("the action must be label, hold or release")
 
     async def _bookmarks(self, request: Request[calls.SessionArguments]) -> calls.BookmarkList:
         return await self._list_bookmarks(request.args["session"])
@@ -105,16 +119,35 @@ class AnnotationApi:
         ]
         return {"session": session.hex(), "bookmarks": rows}
 
-    async def _apply(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> calls.AnnotationChange:
-        session = await self._find_session(prefix)
-        entry = await self._annotations.entry(session) or IndexEntry(session)
+    async def _apply(self, prefix: str, edit: _Edit) -> calls.AnnotationChange:
+        return (await self._apply_to_all([prefix], edit))[0]
+
+    async def _apply_to_all(self, prefixes: Sequence[str], edit: _Edit) -> list[calls.AnnotationChange]:
+        sessions = dict.fromkeys([await self._find_session(prefix) for prefix in prefixes])
+        entries = [await self._annotations.entry(session) or IndexEntry(session) for session in sessions]
+        changes = list[Change]()
+        for entry in entries:
+            changes += [await self._start(entry), partial(self._unless_deleted, entry, edit(entry.session, entry))]
         try:
-            await self._annotations.edit(await self._start(entry), change(session, entry))
+            await self._annotations.edit(*changes)
         except ValueError as error:
             raise UsageError(str(error)) from error
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
-        now = await self._annotations.entry(session) or IndexEntry(session)
+        return [await self._result(entry) for entry in entries]
+
+    def _unless_deleted(self, entry: IndexEntry, change: Change, index: Index) -> Body | None:
+        """Make a change, and fail the edit if it alters a deleted session. A hold keeps a session in use."""
+        body = change(index)
+        is_deleted = entry.deletion is not None or self._store.peek(DELETIONS, (entry.session,)) is not None
+        if body is not None and is_deleted and not entry.legal_hold:
+            raise UsageError(
+                f"session {entry.session.hex()[:12]} was deleted, so it takes no label, note or hold: name another one"
+            )
+        return body
+
+    async def _result(self, entry: IndexEntry) -> calls.AnnotationChange:
+        now = await self._annotations.entry(entry.session) or IndexEntry(entry.session)
         return {"changed": replace(now, started=entry.started) != entry, **entry_json(now)}
 
     async def _start(self, entry: IndexEntry) -> Change:

@@ -147,6 +147,11 @@ class ChunkOffloader:
         await self._move_excess()
         return self._round.moved
 
+    def remove_deleted(self) -> None:
+        """Remove deleted chunks at the destination, if there are any. Blocks; raises the errors of `run_once`."""
+        if any(self._chunks.awaiting_removal()):
+            self._tidy()
+
     def _tidy(self) -> None:
         # A copy of a data directory announces itself even with nothing to move, so that the original keeps the objects
         # they share.

@@ -1,0 +1,73 @@
+"""What remains of deleted sessions, where, and until when. Finding that out needs no keys."""
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consensus.ids import SessionId
+from node.sessions import parts
+from node.sessions.backup_receipts import load_receipts
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES
+from node.sessions.local import LocalSessions
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import load
+from node.store.integrity import COMPACTION_REQUEST, DATA
+
+PERMANENTLY: Final = "permanently"
+_COPY: Final = "encrypted copy"
+_OLD_TEXT: Final = "encrypted labels and notes"
+
+
+class Remainder(NamedTuple):
+    """Data about deleted sessions that still exists."""
+
+    kind: str
+    """A stable name for programs."""
+    what: str
+    where: str
+    until: str
+
+
+def find_remains(local: LocalSessions, backup_state: Path, sessions: Collection[SessionId]) -> list[Remainder]:
+    """Return what remains of deleted sessions. Blocks; raises CommandError."""
+    has_network = local.network_file.exists()
+    remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *in_backups(backup_state, sessions)]
+    if has_network:
+        until = "until each has been online at the same time as this node"
+        remains.append(Remainder("replicas", _COPY, "storage nodes and your other devices", until))
+    return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
+
+
+def in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:
+    """Yield the backup destinations that may have content of the sessions."""
+    for receipt in load_receipts(backup_state):
+        if receipt.present.isdisjoint(sessions):
+            continue
+        if receipt.append_only:
+            yield Remainder("append_only", _COPY, receipt.title, "until this append-only backup is pruned")
+        else:
+            yield Remainder("backup", _COPY, receipt.title, "until the node or `lucid-node backup` next reaches it")
+
+
+def _kept_parts(has_network: bool) -> Iterator[Remainder]:
+    for part in parts.PARTS:
+        if part.delete is parts.OnDelete.KEPT and (has_network or part is not parts.ANCHORS):
+            where = "the chain" if part is parts.ANCHORS else "the data directory and its backups"
+            yield Remainder("kept", part.name, where, PERMANENTLY)
+
+
+def _in_data_directory(local: LocalSessions, sessions: Collection[SessionId]) -> Iterator[Remainder]:
+    store = local.records.store
+    offloaded = set(local.open_chunks().awaiting_removal())
+    with open_for_reading(local.records) as reader:
+        is_pending = any(reader.get(CATALOG, step) is not None for step in (ERASE_BODIES, ERASE_FILES))
+        records = filter(None, (load(reader, session) for session in (sessions if offloaded else ())))
+        is_offloaded = any(chunk.file in offloaded for kept in records for chunk in kept.chunks)
+    if is_offloaded:
+        yield Remainder("offloaded", _COPY, "store.chunks_to", "until the running node can remove it there")
+    if is_pending:
+        yield Remainder("pending", _OLD_TEXT, str(store), "until the node has run for a minute with free disk space")
+    if (store / COMPACTION_REQUEST).exists():
+        yield Remainder("free_pages", f"{_OLD_TEXT} in unused pages", str(store / DATA), "until the node next starts")
+    for file in sorted(store.glob(f"{DATA}.damaged-*")):
+        yield Remainder("damaged_store", _OLD_TEXT, str(file), "until you delete this file")
