@@ -107,6 +107,17 @@ class SearchIndexFiles:
             case _:
                 return None
 
+    def is_damaged(self, session: SessionId) -> bool:
+        """Return whether a session's summary, or a part that it lists, cannot be decrypted."""
+        if (summary := self.summary(session)) is None:
+            return self.stamp(session) is not None
+        try:
+            for number in range(len(summary.filters)):
+                self._read(session, str(number))
+        except MalformedError:
+            return True
+        return False
+
     def write_summary(self, session: SessionId, summary: IndexedSession) -> None:
         """Store a summary, which makes the parts that it lists searchable. Raises OSError."""
         fields = encode([summary.zero, summary.has_events, summary.screen_ms, summary.problem, [*summary.filters]])

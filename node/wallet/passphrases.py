@@ -146,6 +146,14 @@ def unlock(home: Home, option: str | None) -> Secrets:
     return secrets
 
 
+def keys_without_prompt(home: Home, option: str | None) -> Secrets | None:
+    """Return a node's keys if they need no passphrase or it is in a file. Raises the errors of `unlock`."""
+    data = vault_bytes(home)
+    if needs_passphrase(data) and passphrase_file(option) is None:
+        return None
+    return open_data(data, option, str(home.vault))
+
+
 def use_unlocked(home: Home, secrets: Secrets) -> None:
     """Prepare this process as `unlock` does, for keys that the daemon has handed to it."""
     _disable_core_dumps()

@@ -13,7 +13,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchored_level, first_voters
 from node.sessions.records import SessionRecords
 from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
-from pipeline.proofs.bundle import verify, with_deletion
+from pipeline.proofs.bundle import Fault, verify, with_deletion
 from pipeline.proofs.manifest import Chunk, render
 from pipeline.sealing.restore import Repair
 from pipeline.stores import ChunkSource
@@ -24,6 +24,20 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
 
     Raises CheckFailedError.
     """
+    level, faults = record_faults(local, kept, anchors, deletion)
+    if faults:
+        raise CheckFailedError(
+            f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), "
+            "so nothing was "
+            "exported: restore them from a backup"
+        )
+    return level
+
+
+def record_faults(
+    local: LocalSessions, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None
+) -> tuple[str, list[Fault]]:
+    """Return the anchoring level of a closed session's stored records, and the damage in them."""
     level = "none"
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
@@ -35,13 +49,7 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
         anchored = anchored_level(verdict, terms_in(local.network_file), trusted=None if first is None else {first})
         level = anchored.level
         faults += [] if anchored.fault is None else [anchored.fault]
-    if faults:
-        raise CheckFailedError(
-            f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), "
-            "so nothing was "
-            "exported: restore them from a backup"
-        )
-    return level
+    return level, faults
 
 
 def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None) -> bytes:
