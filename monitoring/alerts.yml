@@ -74,6 +74,24 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: there is no recent backup"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: BackupUnsafe
+        expr: max without (code) (lucid_finding{code=~"backup[.]same_disk|backup[.]no_recordings"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the backup does not protect the recordings"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: SessionsUnprotected
+        expr: max without (code) (lucid_finding{code=~"sessions[.]unprotected"}) > 0
+        for: 1440m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: recordings are only on this disk"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReleaseFailed
         expr: max without (code) (lucid_finding{code=~"update[.]failed"}) > 0
         for: 0m
@@ -217,6 +235,15 @@ groups:
           severity: info
         annotations:
           summary: "{{ $labels.node }}: the retention policy will soon delete sessions"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: RetentionOverdue
+        expr: max without (code) (lucid_finding{code=~"retention[.]overdue"}) > 0
+        for: 120m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the retention policy is not applied"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsWait
         expr: max without (code) (lucid_finding{code=~"payouts[.]unsigned|payouts[.]unattested"}) > 0

@@ -51,6 +51,16 @@ RULES: Final = (
     AlertRule("StoreDamaged", Severity.CRITICAL, "the record store is damaged", ("store.damaged", "store.missing")),
     AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
     AlertRule(
+        "BackupUnsafe",
+        Severity.WARNING,
+        "the backup does not protect the recordings",
+        ("backup.same_disk", "backup.no_recordings"),
+        HOUR_MS,
+    ),
+    AlertRule(
+        "SessionsUnprotected", Severity.WARNING, "recordings are only on this disk", ("sessions.unprotected",), DAY_MS
+    ),
+    AlertRule(
         "ReleaseFailed",
         Severity.WARNING,
         "an update failed its health check and was rolled back",
@@ -90,6 +100,9 @@ RULES: Final = (
     ),
     AlertRule("PartFails", Severity.WARNING, "a component of the node keeps failing", ("part.failed",), 30 * MINUTE_MS),
     AlertRule("RetentionDue", Severity.INFO, "the retention policy will soon delete sessions", ("retention.due",)),
+    AlertRule(
+        "RetentionOverdue", Severity.WARNING, "the retention policy is not applied", ("retention.overdue",), 2 * HOUR_MS
+    ),
     AlertRule(
         "PayoutsWait",
         Severity.INFO,

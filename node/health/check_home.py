@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
@@ -12,6 +13,7 @@ from node.appliance import recovery
 from node.backup.last_run import incomplete_warning, load_backup_status, overdue_warning
 from node.console import format_count, size
 from node.exits import CommandError, reason
+from node.health.status import count_overdue, describe_overdue, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import DUE, orphan_totals
@@ -83,11 +85,14 @@ def vault(home: Home) -> Iterator[Finding]:
 
 
 def records(home: Home) -> Iterator[Finding]:
-    """Check for an outdated store, orphaned chunk files, and sessions that the retention policy is about to delete."""
+    """Check for an outdated store, orphaned chunk files, and sessions that the retention policy has to delete."""
+    overdue = 0
     try:
         with read_only(home.store) as reader:
             behind, (files, count), due = is_behind(reader.get, home.redo), orphan_totals(reader), reader.count(DUE)
             taken, free = reader.file_usage()
+            with suppress(CommandError):  # reported by the check of the settings
+                overdue = count_overdue(home, reader)
     except FileNotFoundError:
         if home.redo.exists():
             yield Finding("store.missing", f"the record store is missing from {home.store}: {RECOVER_HINT}", stops=True)
@@ -104,6 +109,8 @@ def records(home: Home) -> Iterator[Finding]:
         yield Finding(
             "store.unknown", f"found {format_count(files, 'chunk file')} ({size(count)}) of no known session: {remedy}"
         )
+    if overdue:
+        yield Finding("retention.overdue", describe_overdue(overdue))
     if due:
         remedy = "keep a session with `lucid-node hold SESSION`, or change store.retention to keep all"
         yield Finding(
@@ -112,7 +119,7 @@ def records(home: Home) -> Iterator[Finding]:
 
 
 def check_backup(home: Home) -> Iterator[Finding]:
-    """Report a backup that is incomplete, or overdue at the configured destination."""
+    """Report a backup that is incomplete or overdue, and sessions that no backup protects."""
     try:
         config = home.config()
     except CommandError:
@@ -120,6 +127,21 @@ def check_backup(home: Home) -> Iterator[Finding]:
     account = load_backup_status(home.backups)
     if wanted := overdue_warning(account, wall_ms()) if config.backup_to else incomplete_warning(account):
         yield Finding("backup.late", wanted)
+    try:
+        status = protection_status(home)
+    except CommandError:
+        return  # reported by the checks of the records
+    yield from (Finding(code, message) for code, message in status["backup_warnings"].items())
+    totals = status["protection"]
+    command = "`lucid-node backup`" if config.backup_to else "`lucid-node backup --to DIR`"
+    if home.network.exists():
+        return  # the health monitor reports sessions that wait too long for replicas
+    if totals["unconfirmed"]:
+        sessions = format_count(totals["unconfirmed"], "session")
+        yield Finding("backup.unconfirmed", f"it is not known whether the last backup holds {sessions}: run {command}")
+    if totals["overdue"]:
+        sessions = format_count(totals["unprotected"], "session is", "sessions are")
+        yield Finding("sessions.unprotected", f"{sessions} only on this disk: back up to another disk with {command}")
 
 
 def check_restore_test(home: Home) -> Iterator[Finding]:

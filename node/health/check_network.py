@@ -38,8 +38,7 @@ def membership(home: Home) -> Iterator[Finding]:
     if terms is None:
         yield Finding(
             "network.none",
-            "this node has joined no network, so its recordings are stored only on this disk: "
-            "run `lucid-node network join FILE`",
+            "this node has joined no network, which is optional: `lucid-node network join FILE` joins one",
         )
 
 

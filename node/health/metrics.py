@@ -14,6 +14,7 @@ from node.alerts.rules import GONE_MS, HOUR_MS, MINUTE_MS, RULES, AlertRule
 from node.alerts.state import HealthState
 from node.health.calls import DaemonStatus, TorSummary
 from node.network_spec.calls import FinalityStatus
+from node.sessions.protection import LEVELS, ProtectionTotals
 
 _ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "voters"]
 
@@ -149,6 +150,11 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
 )
 
 
+def protection_figures(totals: ProtectionTotals) -> dict[str, int]:
+    """Return the sessions at each level of protection, as the health state stores them for the metrics."""
+    return {level: totals[level] for level in LEVELS}
+
+
 def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str:
     """Format a status and the last health check in the Prometheus text format."""
     node = status["node"]
@@ -168,6 +174,9 @@ def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str
         lines += _series(
             "lucid_finding", "gauge", "Whether the problem with this `lucid-node doctor` code is present.", series
         )
+    figures = {} if last is None else last.figures
+    if levels := {f'{{{labels},level="{level}"}}': figures[level] for level in LEVELS if level in figures}:
+        lines += _series("lucid_sessions_by_protection", "gauge", "Sessions by their level of protection.", levels)
     for name, kind, help_text, figure in _METRICS:
         value = figure(status)
         if value is not None:

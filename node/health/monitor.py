@@ -7,7 +7,7 @@ It also takes the samples for the charts of the web UI (node/health/history).
 With `quiet`, alerts that cannot be written to disk are not sent directly, because that was done recently. The check
 runs in a separate process because the daemon has the store open, and a process cannot open it twice.
 
-The cost of the session checks does not grow with the number of sessions.
+The anomaly checks read only the newest sessions.
 """
 
 import math
@@ -40,6 +40,7 @@ from node.health.calls import ChainStatus
 from node.health.finality import adoption_findings, explain_stall
 from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
+from node.health.metrics import protection_figures
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.home.data_directory import Home
@@ -236,7 +237,7 @@ def _sample(home: Home, status: RunningStatus) -> Measures:
 def _measurements(status: NodeStatus) -> dict[str, int]:
     """Return the values from the node's status that are saved for the next health check to compare with."""
     backup = status["backup"]
-    figures = {"backup_made": 0 if backup is None else backup["made"]}
+    figures = {"backup_made": 0 if backup is None else backup["made"], **protection_figures(status["protection"])}
     if status["running"]:
         chain = status.get("chain")
         figures |= {"failures": sum(status["failures"].values()), "final_hour": chain["final_hour"] if chain else 0}
@@ -281,9 +282,7 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
             "part.failed",
             f"components failed and were restarted ({parts}): search the node's log for `part.failed` to see why",
         )
-    yield from check_replicas_owed(
-        status, now, backs_up_chunks=status["backup"] is not None and home.config().backup_chunks
-    )
+    yield from check_replicas_owed(status, now, backs_up_chunks=not status["protection"]["overdue"])
 
 
 def check_replicas_owed(status: RunningStatus, now: Millis, *, backs_up_chunks: bool) -> Iterator[Finding]:

@@ -1,20 +1,28 @@
 """The status of a node, from its daemon or, if that is not running, from its data directory."""
 
+from collections.abc import Iterator
+from contextlib import nullcontext
 from itertools import islice
-from typing import Literal, TypedDict, cast
+from pathlib import Path
+from typing import Final, Literal, TypedDict, cast
 
+from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
-from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
+from node.console import format_count
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, answers, ask
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
+from node.sessions.backup_receipts import BackupReceipt
 from node.sessions.calls import ReplicationSummary, SessionRow
+from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
+from node.sessions.protection import KnownBackups, ProtectionTotals
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
@@ -22,8 +30,13 @@ from node.sessions.replicas.replication_status import ReplicationTally, read_tot
 from node.sessions.storage.tiers import chunks_of
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
-from node.store.reading import has_store
+from node.store.reading import Reader, has_store
 from pipeline.clock import wall_ms
+
+OVERDUE_COUNTED: Final = 200
+"""Counting stops here, because it reads each session's manifest."""
+_DAEMON_DELAY_MS: Final = 2 * 3_600_000
+"""A daemon applies the retention policy hourly, so it is late only after this time."""
 
 
 class BackupSummary(TypedDict):
@@ -54,13 +67,22 @@ class _StoreStatus(TypedDict):
     unknown_files: int
     unknown_bytes: int
     retention_due: int
+    retention_overdue: int
     store_bytes: int
     store_free: int
     chain_bytes: int
     chain_first: int | None
 
 
-class StoredStatus(_StoreStatus, _WaitingPayouts):
+class ProtectionStatus(TypedDict):
+    """The protection of all sessions."""
+
+    protection: ProtectionTotals
+    backup_warnings: dict[str, str]
+    """The reasons why a backup gives no protection, by the code under which `doctor` reports them."""
+
+
+class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
     """The status fields that always come from disk."""
 
     ledger: str
@@ -151,9 +173,8 @@ def _counts(home: Home, held: ReplicaFiles) -> _Counts:
             adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
             for one in islice(summaries(reader), NEWEST)
         ]
-        return cast(
-            _Counts, {**(holdings or _count_files(held)).holding_json(), **read_totals(reader), "newest": newest}
-        )
+        totals = read_totals(reader) if home.network.exists() else ReplicationTally(reader.count("sessions")).to_json(0)
+        return cast(_Counts, {**(holdings or _count_files(held)).holding_json(), **totals, "newest": newest})
 
 
 def _count_files(held: ReplicaFiles) -> custody_index.Totals:
@@ -191,6 +212,52 @@ def backup_summary(home: Home) -> BackupSummary | None:
     }
 
 
+def protection_status(home: Home) -> ProtectionStatus:
+    """Return the protection of all sessions. No destination is contacted. Raises CommandError."""
+    backups = KnownBackups.load(home.backups)
+    with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
+        totals = backups.totals(reader, wall_ms())
+    configured = home.config().backup_to
+    titles = {configured, str(Path(configured).absolute())} if configured else set()
+    in_use = backups.receipts[:1] + [receipt for receipt in backups.receipts if receipt.title in titles]
+    # In a network the replicas normally protect the recordings, and a backup needs only the records.
+    needs_recordings = totals["overdue"] or not home.network.exists()
+    findings = [finding for receipt in in_use for finding in _weaknesses(receipt, needs_recordings=needs_recordings)]
+    return {"protection": totals, "backup_warnings": {finding.code: finding.mend for finding in findings}}
+
+
+def _weaknesses(receipt: BackupReceipt, *, needs_recordings: bool) -> Iterator[Finding]:
+    if receipt.same_disk:
+        yield Finding(
+            "backup.same_disk",
+            f"{receipt.title} is on the same disk as the data directory, and would be lost with it: "
+            "back up to another disk or a bucket",
+        )
+    if needs_recordings and not receipt.with_recordings:
+        yield Finding(
+            "backup.no_recordings",
+            f"the last backup at {receipt.title} left out the recordings: "
+            "set `chunks = true` under [backup] in config.toml, and run `lucid-node backup`",
+        )
+
+
+def count_overdue(home: Home, reader: Reader) -> int:
+    """Count the sessions to which the retention policy should have been applied. Raises CommandError."""
+    if not (age_ms := round(home.config().retention_s * 1000)):
+        return 0
+    now = wall_ms() - (_DAEMON_DELAY_MS if answers(home.path) else 0)
+    return len([*islice(overdue_sessions(reader, age_ms, now), OVERDUE_COUNTED)])
+
+
+def describe_overdue(count: int) -> str:
+    """Return the message about sessions that are overdue for deletion."""
+    return (
+        f"{'at least ' if count >= OVERDUE_COUNTED else ''}{format_count(count, 'session is', 'sessions are')} "
+        "overdue for deletion under store.retention: run `lucid-node recover`, or start or restart the node; "
+        "a session is deleted one day after its first notice"
+    )
+
+
 def stored_status(home: Home) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     return {
@@ -198,6 +265,7 @@ def stored_status(home: Home) -> StoredStatus:
         "ledger": ledger_mode_of(home),
         "ledgers": ledger_spans(joined_network(home)),
         **_payouts(home),
+        **protection_status(home),
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
         "backup": backup_summary(home),
         "alerts": [*load_health_state(home).firing],
@@ -212,6 +280,7 @@ def _store_status(home: Home) -> _StoreStatus:
             "unknown_files": 0,
             "unknown_bytes": 0,
             "retention_due": 0,
+            "retention_overdue": 0,
             "store_bytes": 0,
             "store_free": 0,
             "chain_bytes": 0,
@@ -227,6 +296,7 @@ def _store_status(home: Home) -> _StoreStatus:
             "unknown_files": files,
             "unknown_bytes": count,
             "retention_due": reader.count(DUE),
+            "retention_overdue": count_overdue(home, reader),
             "store_bytes": store,
             "store_free": free,
             "chain_bytes": chain.stat().st_size if chain.exists() else 0,

@@ -15,7 +15,7 @@ from node.sessions import summaries
 from node.sessions.backup_receipts import BackupReceipt, load_receipts, unrecorded_backup_time
 from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.records import newest, all_summary_rows
+from node.sessions.records import all_summary_rows, newest
 from node.sessions.replicas.placement import DOSSIERS, STANDING, stored_replication
 from node.sessions.replicas.replication_status import TOTALS, read_standing, read_totals
 from node.store.reading import Reader

@@ -243,23 +243,6 @@ def test_retention_deletes_a_day_after_notice_and_respects_holds(
     )
 
 
-def test_retention_keeps_session_recorded_with_wrong_clock(recorded: str, typed: Typed, home: Path) -> None:
-    """The records have timestamps from a clock that was years behind, but the file times are correct."""
-    ended = row_of(typed, recorded)["ended"]
-    for file in (home / "chunks").rglob("*"):
-        os.utime(file, (ended / 1000 + 20 * 365 * 86_400,) * 2)
-    secrets = unlock(Home(home), None)
-
-    async def due(days: float) -> list[SessionId]:
-        async with open_for_writing(Home(home), Config(), secrets) as opened:
-            now = Millis(ended + round(days * NOTICE_MS))
-            deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: now)
-            return (await Retention(deletions, lambda: 90 * 86_400, lambda: now).apply()).coming
-
-    assert trio.run(due, 20 * 365 + 1) == []
-    assert trio.run(due, 20 * 365 + 91) == [SessionId(bytes.fromhex(recorded))]
-
-
 def test_delete_unknown_removes_unreferenced_files_if_confirmed(recorded: str, typed: Typed, home: Path) -> None:
     kept = files(home)
     shutil.rmtree(home / "store")

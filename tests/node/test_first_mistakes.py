@@ -3,6 +3,7 @@
 import gzip
 import json
 import re
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -160,10 +161,14 @@ def test_verify_prints_plain_statements_about_anchors(tmp_path, capsys):
     assert not re.search("HOUR|Server|hand-overs", printed)
 
 
-def test_doctor_reports_a_backup_as_ok_only_if_there_is_one(recorded, typed, home, tmp_path, capsys):
+def test_doctor_reports_a_backup_as_ok_only_if_there_is_one(typed, home, tmp_path, capsys):
     main(["--home", str(home), "doctor"])
     assert "  none  backup: none is configured" in capsys.readouterr().out
     (tmp_path / "disk").mkdir()
     assert typed("backup", "--to", tmp_path / "disk", "--chunks")[0] == 0
+    main(["--home", str(home), "doctor"])
+    assert "  warn  backup: " in capsys.readouterr().out, "it is on the same disk"
+    with TemporaryDirectory(dir="/dev/shm") as other_disk:
+        assert typed("backup", "--to", other_disk, "--init")[0] == 0
     main(["--home", str(home), "doctor"])
     assert "  ok    backup\n" in capsys.readouterr().out

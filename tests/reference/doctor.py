@@ -204,6 +204,12 @@ CODES: Final = {
             "Keep a session with `lucid-node hold SESSION`, or change `store.retention`.",
         ),
         (
+            "retention.overdue",
+            WARN,
+            "Sessions are past the retention period, and nothing has applied it.",
+            "Start the node, or run `lucid-node recover` now and again after the day's notice.",
+        ),
+        (
             "drill.due",
             WARN,
             "No recent, successful test of a key export covers all current keys.",
@@ -221,6 +227,30 @@ CODES: Final = {
             "The last backup is incomplete, or the scheduled backup is overdue.",
             "Run `lucid-node backup`, and correct any error that it reports.",
         ),
+        (
+            "backup.same_disk",
+            WARN,
+            "The backup is on the same physical disk as the data directory.",
+            "Back up to another disk or a bucket.",
+        ),
+        (
+            "backup.no_recordings",
+            WARN,
+            "The last backup left out the recordings.",
+            "Set `chunks = true` under `[backup]`, and run `lucid-node backup`.",
+        ),
+        (
+            "backup.unconfirmed",
+            WARN,
+            "An earlier release made the last backup, and did not record which sessions it holds.",
+            "Run `lucid-node backup`.",
+        ),
+        (
+            "sessions.unprotected",
+            WARN,
+            "Closed sessions are only on this disk.",
+            "Back up to another disk or a bucket with `lucid-node backup`.",
+        ),
     ),
     "Network and tor": (
         (
@@ -232,7 +262,7 @@ CODES: Final = {
         (
             "network.none",
             WARN,
-            "The node has joined no network, so its recordings are stored only on this disk.",
+            "The node has joined no network, so only backups protect its recordings.",
             "Run `lucid-node network join FILE`.",
         ),
         (

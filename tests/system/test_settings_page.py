@@ -84,7 +84,7 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
 
         await tab.show(f"{where}/settings/backups")
         await submit(tab, "#directory", to=str(homes.folder / "disk"), code=new_code(home, secret))
-        await tab.says("This node is backed up")
+        await tab.says("is on the same disk as the data directory, and would be lost")
 
         await tab.show(f"{where}/network")
         await check_page(tab, "Create a network")

@@ -1,6 +1,7 @@
 """The `doctor` command: diagnose this machine and the data directory. It contacts nothing outside this machine."""
 
 import argparse
+from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 
@@ -10,10 +11,11 @@ from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
 from node.health.doctor import machine_checks, run_checks
-from node.health.status import backup_summary
+from node.health.status import backup_summary, protection_status
 from node.home.data_directory import Home
 from node.search.ocr_check import check_ocr
 from node.sessions.keys.key_restore_test import load_key_test
+from node.sessions.protection import describe_totals
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -32,6 +34,11 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"  ok    display: on Wayland, the desktop will ask for your consent when you run `{command}`")
         else:
             console.say(f"  ok    {name}")
+    protection = None
+    with suppress(CommandError, OSError):  # reported by the checks
+        protection = protection_status(home)["protection"]
+    if protection and (levels := describe_totals(protection, has_network=home.network.exists())):
+        console.say(f"  Sessions: {levels}.")
     tried = load_key_test(home.drill)
     if tried is not None:
         console.say(f"  The exported keys in {tried.file} were last checked at {format_time(tried.at)}.")
@@ -45,6 +52,7 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
         "ok": not stopped,
         "findings": listed,
         "checked": [name for name, _ in diagnosis],
+        "protection": protection,
         "drill": tried and asdict(tried),
     }
     console.result(result)

@@ -16,11 +16,12 @@ from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
 from node.health.finality import describe_finality
 from node.health.isolation import ISOLATED, reaches_no_member
-from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
+from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, describe_overdue, status_of
 from node.home.data_directory import Home
 from node.network_spec.stage_revisions import describe_spans
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
+from node.sessions.protection import KnownBackups, Protection, describe_protection, describe_totals
 from node.store.compaction import should_compact
 
 LOW_BYTES: Final = 1_000_000_000
@@ -35,19 +36,23 @@ LEDGER: Final = {
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     status = status_of(home)
+    backups = KnownBackups.load(home.backups)
     if status["running"] and not status["network"]:
-        lines = _standalone_lines(status)
+        lines = _standalone_lines(status, backups)
     elif status["running"]:
-        lines = _running_lines(status, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, status))
+        is_isolated = reaches_no_member(home, status)
+        lines = _running_lines(status, backups, joined_epoch_formatter(home), is_isolated=is_isolated)
     else:
-        lines = _stopped_lines(status)
+        lines = _stopped_lines(status, backups)
     for line in lines:
         console.say(line)
     console.result(status if status["network"] else {**status, "network": None, "network_id": None})
     return DONE if status["running"] else UNAVAILABLE
 
 
-def _running_lines(status: RunningStatus, when: EpochFormatter, *, is_isolated: bool = False) -> Iterator[str]:
+def _running_lines(
+    status: RunningStatus, backups: KnownBackups, when: EpochFormatter, *, is_isolated: bool = False
+) -> Iterator[str]:
     yield f"node       {status['node']}"
     yield f"network    {status['network']} ({status['mode']})"
     yield f"currency   {LEDGER[status['ledger']]}"
@@ -91,18 +96,18 @@ def _running_lines(status: RunningStatus, when: EpochFormatter, *, is_isolated: 
     ]
     yield f"logs       {'; '.join(each)}"
     yield from _replica_lines(status)
-    yield from _sessions(status)
+    yield from _sessions(status, backups)
     yield from _index(status)
     yield from _attention_lines(status)
     yield from _failure_lines(status)
 
 
-def _standalone_lines(status: RunningStatus) -> Iterator[str]:
+def _standalone_lines(status: RunningStatus, backups: KnownBackups) -> Iterator[str]:
     yield f"node       {status['node']}"
     yield f"network    {NO_NETWORK}"
     yield from _address_lines(status)
     yield from _disk_lines(status)
-    yield from _sessions(status)
+    yield from _sessions(status, backups)
     yield from _attention_lines(status)
     yield from _failure_lines(status)
 
@@ -150,17 +155,18 @@ def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[
     yield f"clock      {describe_clock(chain)}"
 
 
-def _stopped_lines(status: StoppedStatus) -> Iterator[str]:
+def _stopped_lines(status: StoppedStatus, backups: KnownBackups) -> Iterator[str]:
     yield f"node       {status['reason']}"
     yield f"network    {status['network'] or NO_NETWORK}"
-    yield from _replica_lines(status)
-    yield from _sessions(status)
+    yield from _replica_lines(status) if status["network"] else _disk_lines(status)
+    yield from _sessions(status, backups)
     yield from _attention_lines(status)
 
 
 def _disk_lines(status: NodeStatus) -> Iterator[str]:
     if status["disk_free"] < LOW_BYTES:
-        taken = "" if status["replica_room"] or not status["replica_bytes_most"] else "; no more replicas are accepted"
+        is_refusing = status["network"] and status["replica_bytes_most"] and not status["replica_room"]
+        taken = "; no more replicas are accepted" if is_refusing else ""
         yield (
             f"disk       {size(status['disk_free'])} free{taken}: free some space, "
             "or remove sessions with `lucid-node delete`"
@@ -189,9 +195,11 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
         )
 
 
-def _sessions(status: NodeStatus) -> Iterator[str]:
+def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
     missing = f", {status['sessions_missing']} not restored yet" if status["sessions_missing"] else ""
-    yield f"sessions   {status['sessions']}, {status['sessions_replicated']} of them replicated{missing}"
+    has_network = bool(status["network"])
+    levels = describe_totals(status["protection"], has_network=has_network)
+    yield f"sessions   {status['sessions']}{': ' if levels else ''}{levels}{missing}"
     wanted = status.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
     if wanted < REPLICAS:
         yield (
@@ -205,7 +213,18 @@ def _sessions(status: NodeStatus) -> Iterator[str]:
             "waiting for storage nodes"
         )
     for row in status["newest"]:
-        yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {safety(row)}"
+        copies = _copies(row, backups.protection(row), has_network=has_network)
+        yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {copies}"
+
+
+def _copies(row: SessionRow, protection: Protection | None, *, has_network: bool) -> str:
+    """Say where a session is stored."""
+    if protection is None:
+        return "its records are kept"
+    if has_network:
+        return f"{safety(row)}; {describe_protection(protection)}" if protection["backups"] else safety(row)
+    gone = f"; {format_count(row['missing'], 'chunk is', 'chunks are')} missing here" if row["missing"] else ""
+    return describe_protection(protection) + gone
 
 
 def _index(status: RunningStatus) -> Iterator[str]:
@@ -235,8 +254,6 @@ def _index(status: RunningStatus) -> Iterator[str]:
 
 def safety(row: SessionRow) -> str:
     """Summarise how well a session is replicated."""
-    if row["state"] == "deleted":
-        return "its records are kept"
     gone = f", {row['missing']} not on this disk" if row["missing"] else ""
     if not row["chunks"]:
         return "no chunks"
@@ -277,6 +294,10 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
         failed = f"; the last attempt failed: {backup['trouble']}" if backup["trouble"] else ""
         yield f"backup     {backup['late'] or made + failed}"
+    for warning in status["backup_warnings"].values():
+        yield f"backup     {warning}"
+    if status["retention_overdue"]:
+        yield f"retention  {describe_overdue(status['retention_overdue'])}"
     if status["retention_due"]:
         yield (
             f"retention  {format_count(status['retention_due'], 'session')} will be deleted within a day: "

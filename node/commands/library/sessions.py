@@ -26,6 +26,7 @@ from node.sessions.calls import (
 )
 from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
 from node.sessions.local import LocalSessions
+from node.sessions.protection import describe_protection
 
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets
@@ -42,10 +43,12 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     wanted = _selection(args, is_live=console.is_live)
     unlock = partial(_keys_without_prompt, home, args.passphrase_file)
     rows, more, annotated, has_local = list_sessions(LocalSessions.of(home), wanted, unlock)
+    has_network = home.network.exists()
     if rows:
-        console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{'copies':>7}{'sealed':>12}  chain")
+        columns = f"{'copies':>7}{'sealed':>12}  chain" if has_network else f"{'sealed':>12}  protection"
+        console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{columns}")
     if not console.as_json:
-        for line in chain.from_iterable(map(_lines, rows)):
+        for line in chain.from_iterable(_lines(row, has_network=has_network) for row in rows):
             console.say(line)
     if not rows:
         console.say(
@@ -141,16 +144,19 @@ def _format_storage(storage: ChainStorage) -> str:
     return ", ".join(parts)
 
 
-def _lines(row: ListedSession) -> Iterator[str]:
+def _lines(row: ListedSession, *, has_network: bool) -> Iterator[str]:
     """Yield a session's table row, followed by its annotations."""
     started = "" if row["started"] is None else format_time(row["started"])
-    figures = ""
-    if row["chunks"] is not None:
-        figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out'] or 0):>12}"
-    yield (
-        f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{figures:<26}  "
-        f"{_on_chain(row['chain'])}"
-    ).rstrip()
+    protection = row["protection"]
+    figures = where = ""
+    if protection is not None:
+        copies = f"{row['copies']:>5}/{row['copies_wanted']}" if has_network else ""
+        figures = f"{row['chunks']:>7}{copies}{size(row['bytes_out'] or 0):>12}"
+        where = describe_protection(protection)
+    columns = f"{figures:<26}  {_on_chain(row['chain'])}" if has_network else f"{figures}  {where}"
+    yield f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    if has_network and protection is not None and protection["backups"]:
+        yield f"  {where}"
     if (gone := row["deletion"]) is not None:
         why = f": {gone['reason']}" if gone["reason"] else ""
         yield f"  deleted at {format_time(gone['at'])} by its {gone['cause']}{why}"
@@ -187,7 +193,8 @@ def define_sessions(parser: CommandParser) -> None:
     """Define `lucid-node sessions`."""
     parser.describe(
         not_logged(run_sessions),
-        "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
+        "Shows each session's state and where it is backed up. In a network, it also shows the number of replicas "
+        "and the state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
         "Dates are in UTC.",
         "The `chain` column, such as `final 18–49–53`, shows the anchoring state and the numbers of the blocks that "

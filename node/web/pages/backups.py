@@ -12,7 +12,9 @@ from node.backup.destinations.repository import HomeCopy
 from node.backup.last_run import BackupAccount, load_backup_status, overdue_warning
 from node.control.client import ask
 from node.exits import CommandError
+from node.health.status import protection_status
 from node.home.data_directory import Home
+from node.sessions.protection import ProtectionTotals
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -30,6 +32,9 @@ class _BackupsView(TypedDict):
     account: BackupAccount
     copies: list[HomeCopy]
     doing: str | None
+    protection: ProtectionTotals
+    warnings: list[str]
+    is_protected: bool
 
 
 def backups(home: Home) -> _BackupsView:
@@ -40,12 +45,17 @@ def backups(home: Home) -> _BackupsView:
     if config.backup_to:
         with suppress(CommandError, OSError):
             doing = ask(home.path, BACKUPS)["doing"]
+    status = protection_status(home)
+    totals = status["protection"]
     return {
         "to": config.backup_to,
         "late": overdue_warning(account, wall_ms()) if config.backup_to else None,
         "account": account,
         "copies": read_cached_snapshots(home.backups, account.place),
         "doing": doing,
+        "protection": totals,
+        "warnings": [*status["backup_warnings"].values()],
+        "is_protected": not (status["backup_warnings"] or totals["unprotected"] or totals["unconfirmed"]),
     }
 
 

@@ -17,6 +17,7 @@ from node.alerts.state import load_health_state
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import StoredStatus, stored_status
 from node.home.data_directory import Home
+from node.sessions.backup_receipts import DIRECTORY as RECEIPTS
 
 REUSE_S: Final = 60.0
 
@@ -37,7 +38,7 @@ class Diagnoses:
 
     def __init__(self, home: Home) -> None:
         self._home = home
-        self._watched = home.path, home.settings, home.redo, home.backups, home.alerts
+        self._watched = home.path, home.settings, home.redo, home.backups, home.backups / RECEIPTS, home.alerts
         self._lock = threading.Lock()
         self._last: tuple[list[int], float, Diagnosis] | None = None
 

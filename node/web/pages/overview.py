@@ -10,10 +10,11 @@ from node.control.client import DaemonStartingError, DaemonUnresponsiveError, No
 from node.health.calls import STATUS
 from node.health.doctor import check_daemon, run_checks, status_findings
 from node.health.isolation import reaches_no_member
-from node.health.status import status_of
+from node.health.status import protection_status, status_of
 from node.home.data_directory import Home
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
+from node.sessions.protection import KnownBackups
 from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
@@ -53,6 +54,8 @@ def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -
         annotations = {}
     else:
         status = {"running": True, **reported, **diagnosis.stored}
+        if reported["sessions_replicated"] != diagnosis.stored["protection"]["replicated"]:
+            status = {**status, **protection_status(home)}  # replication changes no file that a diagnosis watches
         of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]
         annotations = annotations_of(home.path, [row["session"] for row in reported["newest"]])
     # The page itself says that the node has no network, which is a choice and not a problem.
@@ -60,8 +63,13 @@ def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -
     findings += [("daemon", finding) for finding in of_daemon]
     seen = {finding.code for _, finding in findings}
     findings += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
+    backups = KnownBackups.load(home.backups)
     newest = [
-        {**row, "recorder": recorder_of(home.journals, row["session"]) if row["state"] == "open" else None}
+        {
+            **row,
+            "protection": backups.protection(row),
+            "recorder": recorder_of(home.journals, row["session"]) if row["state"] == "open" else None,
+        }
         for row in status["newest"]
     ]
     return {

@@ -12,6 +12,7 @@ from node.sessions.calls import ANCHORS, AnchorsArguments
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
+from node.sessions.protection import KnownBackups
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
 from node.sessions.records import SessionRecords
 from node.sessions.replicas.placement import stored_replication
@@ -52,7 +53,11 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
     annotations = annotations_of(home.path, [name]).get(name)
     ended = max([opening.started + 1, *([manifest.ended] if manifest else [chunk.last for chunk in kept.chunks])])
     return {
-        "row": {**safety, "recorder": recorder_of(home.journals, name)},
+        "row": {
+            **safety,
+            "protection": KnownBackups.load(home.backups).protection(safety),
+            "recorder": recorder_of(home.journals, name),
+        },
         "opening": opening,
         "manifest": manifest,
         "ended": ended,

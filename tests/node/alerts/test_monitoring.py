@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[3]
 PROMTOOL = Path(sys.prefix) / "promtool"
 """Installed by `./lucid test`."""
 CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12, "on_time": True}
-LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
+LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000, "backed_up": 2})
 EXPOSITION = format_metrics({**DAEMON_STATUS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5
 """Minutes between health checks."""

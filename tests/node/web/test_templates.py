@@ -161,7 +161,9 @@ def test_overview_heading_claims_only_what_is_true(tmp_path: Path) -> None:
         return render("overview.html", **known | {"facts": known["facts"] | member | values})
 
     assert "<h1>The node is running</h1>" in shown()
-    assert "all recordings are replicated</h1>" in shown(sessions_replicated=1)
+    replicated = known["facts"]["protection"] | {"replicated": 1}
+    assert "all recordings are replicated</h1>" in shown(protection=replicated)
+    assert "<h1>The node is running</h1>" in shown(protection=replicated | {"unprotected": 1})
     row = SESSION | {"state": "open", "started": AT}
     assert "<h1>The recording is paused</h1>" in shown(newest=[row | {"recorder": "paused"}])
     assert "running and recording</h1>" in shown(newest=[row | {"recorder": "recording"}])
