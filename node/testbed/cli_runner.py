@@ -1,6 +1,7 @@
 """Runs `lucid-node` commands in a subprocess, as a user would, for the demonstrations."""
 
 import json
+import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -12,6 +13,15 @@ import trio
 from node.control.client import ask
 from node.control.declaration import DaemonCall
 from node.exits import DONE, UnavailableError
+from node.runtime.shutdown import terminal_signals
+
+
+def sealing_signal() -> signal.Signals:
+    """Return the signal that makes a child's `record` or `share` seal its session.
+
+    Ctrl-C reaches the child too, which would take a SIGTERM for a second request and abandon the session.
+    """
+    return next(iter(terminal_signals()), signal.SIGTERM)
 
 
 def command(home: Path, words: Sequence[str], options: Sequence[str] = ()) -> list[str]:

@@ -34,7 +34,7 @@ from node.runtime import entrypoint as program
 from node.sessions.calls import ANCHORS
 from node.sessions.records import load
 from node.store.reading import has_store, read_only
-from node.testbed.cli_runner import ask_in_thread, command, run_command
+from node.testbed.cli_runner import ask_in_thread, command, run_command, sealing_signal
 from node.testbed.devnet import POLL_S, Devnet, devnet
 from pipeline.child import child
 from pipeline.proofs.archive import chunk_name, entries
@@ -114,8 +114,9 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
                         break
                     await trio.sleep(0.5)
             finally:
-                recorder.send_signal(signal.SIGTERM)
-                answer, _ = await trio.to_thread.run_sync(recorder.communicate)
+                recorder.send_signal(sealing_signal())
+                with trio.CancelScope(shield=True):  # the display must outlive the recording
+                    answer, _ = await trio.to_thread.run_sync(recorder.communicate)
         progress.end()
     if recorder.returncode:
         output = (stage.root / "record.log").read_text(errors="replace").strip()

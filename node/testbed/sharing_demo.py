@@ -26,7 +26,7 @@ from node.home.data_directory import Home, display
 from node.network_spec.network_file import Carrier
 from node.runtime import entrypoint
 from node.sharing.links.link import is_link
-from node.testbed.cli_runner import command
+from node.testbed.cli_runner import command, sealing_signal
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, devnet
 from node.testbed.tor_browser import browser_command
@@ -148,10 +148,12 @@ async def _be_guest(words: list[str], console: Console) -> None:
 async def _end(sharing: trio.Process, everything: trio.CancelScope) -> None:
     """End the session on the first Ctrl-C, and everything on the second."""
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        request = sealing_signal()
         async for _ in signals:
             if sharing.returncode is not None:
                 everything.cancel()
-            sharing.terminate()
+            sharing.send_signal(request)
+            request = signal.SIGTERM
 
 
 def main() -> int:
