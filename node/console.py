@@ -38,6 +38,8 @@ class Console:
     """The answer to `ask_reason`, for the administrative log."""
     logged_sessions: list[str] = field(default_factory=list, init=False, repr=False)
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
+    _drawn: "Progress | None" = field(default=None, init=False, repr=False)
+    """The progress line that was drawn last, which other output must clear first."""
 
     @contextmanager
     def deferring_failures(self, notify: Callable[[], None]) -> Iterator[None]:
@@ -92,6 +94,7 @@ class Console:
         self.logged_sessions += [session.hex() if isinstance(session, bytes) else session for session in sessions]
 
     def _print(self, text: str) -> None:
+        self._clear_progress()
         try:
             print(text, file=self.out, flush=True)
         except OSError as error:
@@ -115,6 +118,7 @@ class Console:
 
     def redraw(self, lines: Sequence[str], over: int) -> int:
         """Overwrite the last `over` lines with these, and return the number of lines drawn."""
+        self._clear_progress()
         up = f"\x1b[{over}A" if over else ""
         print(up + "".join([f"\x1b[2K{one_line(line)}\n" for line in lines]), end="", file=self.out, flush=True)
         return len(lines)
@@ -122,6 +126,7 @@ class Console:
     def warn(self, *lines: str) -> None:
         """Print each string as one line on stderr, even with JSON. A closed stderr does not interrupt the work."""
         if lines:
+            self._clear_progress()
             _try_write(self.err, f"{self._format(lines)}\n")
 
     def confirm(self, question: str, undone: str, *, yes: bool) -> bool:
@@ -164,7 +169,15 @@ class Console:
 
     def progress(self, what: str, unit: str = "B", total: int | None = None) -> "Progress":
         """Return a progress line, which is shown only if stderr is a terminal."""
-        return Progress(what, unit, total, self.err if self.err.isatty() else None)
+        return Progress(what, unit, total, self.err if self.err.isatty() else None, on_draw=self._note_progress)
+
+    def _note_progress(self, progress: "Progress") -> None:
+        self._drawn = progress
+
+    def _clear_progress(self) -> None:
+        drawn, self._drawn = self._drawn, None
+        if drawn is not None:
+            drawn.end()
 
 
 def is_in_background() -> bool:
@@ -207,28 +220,34 @@ class Progress:
     out: TextIO | None
     started: float = field(default_factory=time.monotonic)
     shown: float = 0.0
+    on_draw: Callable[["Progress"], None] | None = None
 
     def update(self, done: int, note: str = "") -> None:
         """Redraw the progress line with the amount completed so far."""
         now = time.monotonic()
         if self.out is None or now - self.shown < 0.2:
             return
-        self.shown = now
         elapsed = max(now - self.started, 1e-6)
         rate = done / elapsed
         left = f", {clock((self.total - done) / rate)} left" if self.total and rate else ""
         share = f" of {size(self.total)}" if self.total else ""
-        _try_write(self.out, "\r\x1b[K" + one_line(f"{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}"))
+        self._draw(one_line(f"{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}"))
 
     def show(self, text: str) -> None:
         """Show arbitrary text instead, truncated to the terminal's width."""
+        self._draw(one_line(text)[: shutil.get_terminal_size().columns - 1])
+
+    def _draw(self, line: str) -> None:
         if self.out is not None:
             self.shown = time.monotonic()
-            _try_write(self.out, f"\r\x1b[K{one_line(text)[: shutil.get_terminal_size().columns - 1]}")
+            _try_write(self.out, f"\r\x1b[K{line}")
+            if self.on_draw is not None:
+                self.on_draw(self)
 
     def end(self) -> None:
         """Clear the line."""
         if self.out is not None and self.shown:
+            self.shown = 0.0
             _try_write(self.out, "\r\x1b[K")
 
 

@@ -71,3 +71,15 @@ def test_bundle_cannot_add_lines_to_its_verdict(tmp_path: Path, capsys: pytest.C
         assert main(["--home", str(tmp_path / "none"), "verify", str(tmp_path / name)]) == code
         printed = "".join(capsys.readouterr())
         assert printed.count(f"x\\n  {FORGED}") == printed.count(FORGED) == count, printed
+
+
+@pytest.mark.parametrize("progress", ["progress", "progress text"])
+@pytest.mark.parametrize("way", ["say", "warn", "report", "redraw"])
+def test_message_replaces_the_progress_line(way: str, progress: str) -> None:
+    out = Terminal()
+    console = Console(out=out, err=out)
+    for _ in range(2):
+        WAYS[progress](console, "working")
+        WAYS[way](console, "news")
+    rows = out.getvalue().replace("\x1b[2K", "").split("\n")
+    assert [row.rpartition("\r\x1b[K")[2] for row in rows] == ["news", "news", ""]
