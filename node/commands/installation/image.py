@@ -4,6 +4,7 @@ import argparse
 import re
 import tempfile
 import zoneinfo
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -64,6 +65,8 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
             f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
             f"Raspberry Pi: use lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
         )
+    if made.wifi and not made.country:
+        console.warn("without a country, the Pi may not find the router's Wi-Fi channel: add one, such as --country DE")
     if not made.keys:
         console.warn("nobody will be able to log in to that machine: add a public key with --ssh-key")
     console.say("Insert the card, power the Pi on, and wait about 15 minutes. An attached screen shows the progress.")
@@ -102,9 +105,20 @@ def _wifi(text: str) -> str:
 
 
 def _country(text: str) -> str:
-    if not re.fullmatch("[A-Za-z]{2}", code := line(text)):
-        raise UsageError(f"{text!r} is not a country code: write two letters, such as DE or US")
+    if not re.fullmatch("[A-Za-z]{2}", code := line(text)) or not _is_country(code.upper()):
+        raise UsageError(
+            f"{text!r} is not a country code: write the two letters of ISO 3166, such as DE, US, "
+            "or GB for the United Kingdom"
+        )
     return code.upper()
+
+
+def _is_country(code: str) -> bool:
+    """Look a code up in the time zone database. Without that, only the usual mistakes are known."""
+    for folder in zoneinfo.TZPATH:
+        with suppress(OSError):
+            return f"\n{code}\t" in Path(folder, "iso3166.tab").read_text(encoding="utf-8")
+    return code not in {"UK", "EN", "EU"}
 
 
 def _time_zone(text: str) -> str:

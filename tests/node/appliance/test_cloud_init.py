@@ -111,6 +111,8 @@ def _valid(file: Path, user: dict[str, Any]) -> None:
     [
         ("--wifi", "x" * 33, "not a valid Wi-Fi name"),
         ("--country", "Germany", "two letters"),
+        ("--country", "uk", "GB for the United Kingdom"),
+        ("--country", "XY", "not a country code"),
         ("--time-zone", "Berlin", "Europe/Berlin"),
         ("--name", "my_pi", "not a valid host name"),
         ("--ssh-key", "private", "is a private key"),
@@ -130,6 +132,15 @@ def test_unusable_option_is_rejected_with_a_message(
     assert code == 2
     assert said in told
     assert not (tmp_path / "card").exists()
+
+
+def test_wifi_without_a_country_gets_a_warning(required_options: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "wifi").write_text("a passphrase\n")
+    options = {**required_options, "--wifi": "Home", "--wifi-passphrase-file": str(tmp_path / "wifi")}
+    words = [word for pair in options.items() for word in pair]
+    for country in ((), ("--country", "GB")):
+        code, _, told = typed("image", "seed", tmp_path / "card", *words, *country)
+        assert (code, "--country" in told) == (0, not country)
 
 
 def test_seed_is_written_into_an_existing_disk_image(
