@@ -54,7 +54,7 @@ class ShareObserver(RecordObserver):
         """Receive a command of the owner that changes access, unless the web UI or the API has sent and logged it."""
 
     def on_link_progress(self, message: str) -> None:
-        """Receive what tor is waiting for before links work."""
+        """Receive what tor is waiting for before links work, and later its outages and their ends."""
 
     def on_link_reachable(self, session: SessionId) -> None:
         """Learn that the session's links work."""

@@ -16,10 +16,11 @@ from node.net.nursery import bare_nursery
 from node.sharing.calls import LINK, LinkArguments
 from node.sharing.links.link import PORT
 from node.tor.external import ExternalTor
-from node.tor.interface import OnionService, Tor
+from node.tor.interface import OnionService, Tor, TorState
 from node.tor.onion import onion_of
 
 WITHDRAW_S = 5.0
+RECOVERED = "Tor works again. A guest whose page does not reconnect should choose “New Tor circuit for this site”."
 
 
 async def publish_link(
@@ -27,7 +28,7 @@ async def publish_link(
 ) -> None:
     """Keep an onion service published that leads to a loopback port, until cancelled. Raises UnavailableError.
 
-    `report` receives tor's progress. If the daemon stops, the command's own tor takes over the same address.
+    `report` receives tor's progress and outages. If the daemon stops, the command's own tor takes over the address.
     """
     with suppress(CommandError, OSError):
         await _through_daemon(home, seed, port, report, reachable)
@@ -36,18 +37,36 @@ async def publish_link(
     async def published() -> None:
         reachable()
 
+    async def tell(message: str) -> None:
+        report(message)
+
     report("tor: publishing the link")
-    await _serve(own, seed, port, published)
+    await _serve(own, seed, port, published, tell)
 
 
-async def _serve(tor: Tor, seed: bytes, port: int, published: Callable[[], Awaitable[None]]) -> None:
+async def _serve(
+    tor: Tor, seed: bytes, port: int, published: Callable[[], Awaitable[None]], tell: Callable[[str], Awaitable[None]]
+) -> None:
     try:
         await tor.serve(OnionService(seed, {PORT: ("127.0.0.1", port)}))
         await published()
-        await trio.sleep_forever()
+        await _report_outages(tor, tell)
     finally:
         with trio.CancelScope(shield=True), trio.move_on_after(WITHDRAW_S):
             await tor.withdraw(onion_of(seed))
+
+
+async def _report_outages(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:
+    """Report each cause of an outage once, and the outage's end, until cancelled."""
+    status, causes = tor.status(), set[str]()
+    while True:
+        if status.state in {TorState.DOWN, TorState.DEGRADED} and status.reason not in causes:
+            causes.add(status.reason)
+            await tell(f"Guests may be unable to connect: {status.reason}. The recording continues.")
+        elif status.state is TorState.UP and causes:
+            causes.clear()
+            await tell(RECOVERED)
+        status = await tor.changed(status)
 
 
 async def _through_daemon(
@@ -99,7 +118,14 @@ class LinkApi:
         async with caller, bare_nursery() as nursery:
             status = tor.status()
             await request.progress({"status": f"tor: {status.progress} %, {status.reason or 'publishing the link'}"})
-            nursery.start_soon(_serve, tor, seed, port, lambda: request.progress({"published": True}))
+            nursery.start_soon(
+                _serve,
+                tor,
+                seed,
+                port,
+                lambda: request.progress({"published": True}),
+                lambda message: request.progress({"status": message}),
+            )
             with suppress(trio.BrokenResourceError):
                 await caller.receive_some(1)
             nursery.cancel_scope.cancel()
