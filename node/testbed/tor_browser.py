@@ -35,6 +35,7 @@ PREFERENCES: Final[dict[str, bool | int | str]] = {
     # No first-run pages and no background requests.
     "browser.aboutwelcome.enabled": False,
     "browser.preonboarding.enabled": False,
+    "browser.pagethumbnails.capturing_disabled": True,  # the thumbnailer would open the link as a second guest
     "browser.shell.checkDefaultBrowser": False,
     "browser.startup.homepage_override.mstone": "ignore",
     "termsofuse.bypassNotification": True,
