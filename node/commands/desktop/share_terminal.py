@@ -128,7 +128,7 @@ class ShareTerminal(RecordTerminal, ShareObserver):
             where = "" if self._release else " Commands can be typed here after `fg`."
             self.say(f"{entry} {ELSEWHERE}{where}")
         elif grants.guest_list.asks:
-            self.say("Nobody sees this desktop until you admit them here; `help` lists the commands.")
+            self.say("Nobody sees this desktop until you admit them; `help` lists the commands to type here.")
         else:
             self.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
         if web_address.startswith("http"):

@@ -11,7 +11,7 @@ from node.exits import CheckFailedError, UsageError
 from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import DESK_VERBS, DeskArguments, DeskResult, DesktopRow, ListedGuestRow
 from node.sharing.connections.confirmations import Confirmations
-from node.sharing.connections.guest_list import ENDED, ListedGuest
+from node.sharing.connections.guest_list import ENDED, GuestState, ListedGuest
 from node.sharing.connections.guest_rights import Level
 from node.sharing.connections.guests import Guest
 from node.sharing.files.shared_folder import SharedFiles
@@ -275,6 +275,11 @@ class HostCommandHandler:
                 raise UsageError(f"{error}; the levels are {', '.join(Level)}") from None
         if len(waiting := guest_list.waiting) == 1:
             return waiting[0]
+        undecided = [guest.title for guest in guest_list if guest.state is GuestState.INVITED]
+        if undecided and not waiting:
+            raise UsageError(
+                f"the recording notice has not been accepted yet by {', '.join(undecided)}: try again once it has"
+            )
         names = ", ".join(guest.title for guest in waiting)
         raise UsageError(f"several guests are waiting: add the ID of one of {names}" if names else "nobody is waiting")
 

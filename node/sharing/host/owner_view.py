@@ -21,11 +21,12 @@ from pipeline.proofs.rights import CONTROL, Right
 
 ANSWER_S: Final = 60.0
 """How long a question may block the input of all guests. It stays open at the terminal afterwards."""
-_INSTEAD: Final = "To admit guests or end the session, use `lucid-node shares` or the web UI."
+_ELSEWHERE: Final = "`lucid-node shares` and the web UI can also admit guests and end the session."
 NO_INDICATOR: Final = (
-    f"This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes. {_INSTEAD}"
+    "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes, "
+    f"and their buttons admit or refuse a guest who waits. {_ELSEWHERE}"
 )
-NO_DISPLAY: Final = f"There is no indicator, because neither DISPLAY nor WAYLAND_DISPLAY is set. {_INSTEAD}"
+NO_DISPLAY: Final = f"There is no indicator, because neither DISPLAY nor WAYLAND_DISPLAY is set. {_ELSEWHERE}"
 NO_MARKERS: Final = "This desktop cannot show where a guest points: ask them to describe the place."
 REUSED: Final = "Someone tried a link that was already used. If that was your guest, someone else has their link."
 POINTER_S: Final = 0.03

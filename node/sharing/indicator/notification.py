@@ -16,6 +16,7 @@ from node.sharing.indicator.view import DELIBERATE, Choices, Decision, Question,
 SERVICE: Final = "org.freedesktop.Notifications"
 SERVER: Final = DBusAddress("/org/freedesktop/Notifications", SERVICE, SERVICE)
 TITLE: Final = "Lucid: screen sharing"
+RECORDING_TITLE: Final = "Lucid: screen recording"
 NORMAL: Final = 1
 CRITICAL: Final = 2
 """The urgency at which a notification stays open and is shown under Do Not Disturb."""
@@ -36,12 +37,12 @@ class Announcements:
     """Notifications without buttons. Each topic has one, so that a guest cannot flood the desktop."""
 
     def __init__(self) -> None:
-        self._waiting = dict[str, str]()
+        self._waiting = dict[str, tuple[str, str]]()
         self._added = trio.Event()
 
-    def add(self, topic: str, text: str) -> None:
+    def add(self, topic: str, title: str, text: str) -> None:
         """Set the text of a topic, which `show` then displays."""
-        self._waiting[topic] = text
+        self._waiting[topic] = title, text
         self._added.set()
 
     async def show(self) -> None:
@@ -61,9 +62,10 @@ class Announcements:
             while True:
                 await self._wait()
                 topic = next(iter(self._waiting))
+                title, text = self._waiting.pop(topic)
                 replaces = shown[topic].body[0] if topic in shown else 0
                 with trio.CancelScope(shield=True):
-                    shown[topic] = await _call(bus, _notification(self._waiting.pop(topic), capabilities, (), replaces))
+                    shown[topic] = await _call(bus, _notification(title, text, capabilities, (), replaces))
         finally:
             for reply in shown.values():
                 await _close(bus, reply)
@@ -102,7 +104,7 @@ async def notify(question: Question, on_decision: Callable[[Decision], None]) ->
 async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decision | None:
     """Show one notification. Return None if the owner's answer came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
-        reply = await _call(bus, _notification(question.text, capabilities, question.choices))
+        reply = await _call(bus, _notification(TITLE, question.text, capabilities, question.choices))
     (number,), server = reply.body, reply.header.fields[HeaderFields.sender]
     arms_at = trio.current_time() + rules.ARMING_S
     invoked = MatchRule(type="signal", sender=server, interface=SERVICE, member="ActionInvoked")
@@ -127,7 +129,7 @@ async def _close(bus: Any, reply: Any) -> None:
         await _call(bus, new_method_call(owner, "CloseNotification", "u", reply.body))
 
 
-def _notification(text: str, capabilities: list[str], choices: Choices, replaces: int = 0) -> Any:
+def _notification(title: str, text: str, capabilities: list[str], choices: Choices, replaces: int = 0) -> Any:
     text = plain_text(text)
     body = html.escape(text, quote=False) if "body-markup" in capabilities else text
     # Many servers show only three buttons, and the last choice, which declines, must be among them.
@@ -137,7 +139,7 @@ def _notification(text: str, capabilities: list[str], choices: Choices, replaces
         "Lucid",
         replaces,
         "video-display",
-        TITLE if "body" in capabilities else text,
+        title if "body" in capabilities else text,
         body,
         actions if "actions" in capabilities else [],
         {"urgency": ("y", CRITICAL if choices else NORMAL)},

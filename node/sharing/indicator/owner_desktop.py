@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
-from node.sharing.indicator.notification import Announcements, notify
+from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, notify
 from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea
 
 START_S: Final = 10.0
@@ -54,7 +54,7 @@ class OwnerDesktop:
     def announce(self, topic: str, text: str, *, is_urgent: bool = False) -> None:
         """Show text as a notification if it is urgent or there is no indicator. It replaces the last on its topic."""
         if is_urgent or not self.has_indicator:
-            self._announcements.add(topic, text)
+            self._announcements.add(topic, TITLE if self._view.is_shared else RECORDING_TITLE, text)
 
     def show(self, view: DesktopView) -> None:
         """Set the content of the indicator and the notifications. This never blocks, and may be called before `run`."""

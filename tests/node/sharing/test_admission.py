@@ -280,3 +280,14 @@ async def test_draining_waits_for_streams_but_not_for_ever(autojump_clock):
 )
 def test_typed_commands(line, command):
     assert parse_command(line) == command
+
+
+async def test_admit_names_a_guest_who_is_still_reading_the_notice(tmp_path, autojump_clock):
+    async with desktop_harness(asks=True) as stage:
+        owner = Owner(stage, tmp_path)
+        with pytest.raises(UsageError, match="nobody is waiting"):
+            await typed(owner, "admit")
+        secret, expires = stage.desk.invite(1_000, watches=False)
+        stage.desk.guest_list.redeem(secret, ANN, expires - 1)
+        with pytest.raises(UsageError, match=f"not been accepted yet by {ANN.hex()[:12]}"):
+            await typed(owner, "admit")

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from node.sharing.indicator import DesktopView, GuestView, Question
 from node.sharing.indicator.canvas import Box, Canvas
+from node.sharing.indicator.owner_desktop import OwnerDesktop
 from node.sharing.indicator.panel import PanelPosition, lay_out
 from node.sharing.indicator.view import ADMISSION, plain_text
 
@@ -57,3 +58,11 @@ def test_guests_with_rights_come_first_and_overflow_is_counted() -> None:
         texts = [shape.label.text for shape in lay_out(canvas, view, SCREEN, is_armed=True).shapes if shape.label]
     assert "Ann" in texts
     assert texts[-1] == f"and {50 - texts.count('view only')} more: type “who” to list them"
+
+
+def test_notification_speaks_of_sharing_only_in_a_shared_session():
+    desktop = OwnerDesktop(":0", print, print, print, print)
+    for is_shared, title in ((True, "Lucid: screen sharing"), (False, "Lucid: screen recording")):
+        desktop.show(DesktopView((), None, "", is_shared=is_shared))
+        desktop.announce("topic", "text")
+        assert desktop._announcements._waiting == {"topic": (title, "text")}
