@@ -161,7 +161,9 @@ class Guest:
 
     async def saved_visit(self):
         """Save the guest's file, and check that it verifies and that every frame of it plays."""
-        file = await self.download("#card-save", f"lucid-visit-{self.stage.desk.opening.session.hex()[:12]}-part1.mp4")
+        file = await self.download(
+            "#card-save", f"lucid-visit-{self.stage.desk.opening.session.hex()[:12]}-*Z-part1.mp4"
+        )
         with file.open("rb") as opened:
             verdict = verify_visit(opened)
         assert (verdict.fault, verdict.gap_count) == (None, 0)

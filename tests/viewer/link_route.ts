@@ -1,4 +1,5 @@
 // The part of the viewer that test_link_route.py runs without a browser.
 export { LinkRoute } from "../../node/sharing/page/src/link/link-route.ts"
+export { setUpSession } from "../../node/sharing/page/src/panels/session.ts"
 export { loadHash } from "../../node/sharing/page/src/proofs.ts"
 export { startVisit } from "../../node/sharing/page/src/visit/connection.ts"

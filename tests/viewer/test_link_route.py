@@ -12,7 +12,8 @@ from tests.viewer.build import bundle_script
 pytestmark = pytest.mark.component
 BROWSER = """
 let now = 0, lastTimer = 0
-const timers = new Map(), performance = {now: () => now}, setInterval = () => {}
+const timers = new Map(), performance = {now: () => now}
+const setInterval = (call, ms) => setTimeout(() => { call(); setInterval(call, ms) }, ms)
 const setTimeout = (call, ms = 0) => (timers.set(++lastTimer, {call, at: now + ms}), lastTimer)
 const clearTimeout = id => timers.delete(id)
 const pass = async seconds => {
@@ -22,7 +23,7 @@ const pass = async seconds => {
   }
 }
 const elements = {}, $ = id => elements[id] ??= new HTMLElement()
-class HTMLElement { hidden = true; textContent = "" }
+class HTMLElement { hidden = true; textContent = ""; dataset = {}; addEventListener() {} }
 const [HTMLCanvasElement, HTMLTextAreaElement, HTMLDialogElement] = Array(3).fill(HTMLElement)
 const document = {getElementById: $}, note = () => $("note").hidden ? "" : $("note-text").textContent
 const gateway = {isUp: true, allowsFetch: true}
@@ -103,3 +104,17 @@ def test_firefox_does_not_delay_the_connection_after_an_outage(outage_s, most_s)
 
 def test_viewer_reconnects_if_the_browser_blocks_its_other_requests():
     assert reconnection_s(10, allows_fetch="false") <= 70
+
+
+def test_page_that_never_gets_an_answer_advises_a_new_circuit():
+    texts = run("""
+        gateway.isUp = false; socket.onclose({code: 1006}); const card = $("card-text").textContent
+        await pass(180); return [card, note(), $("state").textContent]""")
+    assert all("new tor circuit" in text.lower() for text in texts), texts
+
+
+def test_round_trip_is_hidden_during_a_silence():
+    assert run("""
+        module.setUpSession(); receive("R", {guests: 2, ms: 153})
+        await pass(10); const before = $("line").textContent
+        await pass(10); return [before, $("line").textContent]""") == ["2 guests · 153 ms", "2 guests"]

@@ -23,7 +23,10 @@ const TERMS =
   "The owner records this session: the screen, your actions on it, file transfers and chat. " +
   "If you agree, this page signs that you have been informed of this."
 const SILENT = `Nothing arrives from the desktop, so the Tor circuit may be stuck. If this lasts, ${NEW_CIRCUIT}`
-const SEEMS_ENDED = `The desktop has not answered for two minutes. The session has probably ended. If it has not, ${NEW_CIRCUIT}`
+const SEEMS_ENDED = `The desktop has not answered for two minutes. The Tor circuit may be stuck: ${NEW_CIRCUIT} If that does not help, the session may have ended.`
+const UNREACHABLE =
+  "A new link can take a minute to become reachable, and it works only in Tor Browser. This page keeps trying. " +
+  "If this lasts, choose “New Tor circuit for this site” in Tor Browser's menu."
 const NEW_LINK = "ask the owner for a new link"
 
 type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string>
@@ -109,12 +112,9 @@ export class LinkRoute implements Route {
   }
 
   retry({ attempts, elapsedMs, hasResponded }: Failure): number {
-    if (!hasResponded) {
-      const advice = "A new link can take a minute to become reachable, and it works only in Tor Browser. Retrying"
-      showCard("Cannot reach the desktop", advice)
-    }
+    if (!hasResponded) showCard("Cannot reach the desktop", UNREACHABLE)
     if (elapsedMs < PROBABLY_ENDED_MS) return Math.min(RETRY_MAX_MS, 250 * 2 ** attempts)
-    setStatus("the session has probably ended; still trying to connect")
+    setStatus("no answer, so try a new Tor circuit; still trying to connect")
     if (!this.seemsEnded) notify(SEEMS_ENDED, true)
     this.seemsEnded = true
     return SLOW_RETRY_MS

@@ -9,8 +9,12 @@ const SAMPLE_MS = 2000
 /** Round trips through an onion service usually take several hundred milliseconds. */
 const GOOD_MS = 500
 const FAIR_MS = 1200
+/** The desktop reports the round trip every 5 seconds. */
+const OUTDATED_MS = 15_000
 
 let roundTripMs = 0
+let measuredAt = 0
+let guestCount = 0
 let sample = { since: performance.now(), frames: 0, bytes: 0 }
 
 function quality(): string {
@@ -23,7 +27,9 @@ function quality(): string {
 function showQuality(): void {
   byId("session").dataset.quality = quality()
   byId("session").title = `Session details. Connection: ${quality()}`
-  setText("quality", quality() + (visit.isAdmitted && roundTripMs ? `, ${roundTripMs} ms round trip` : ""))
+  const ms = performance.now() - measuredAt < OUTDATED_MS ? roundTripMs : 0
+  setText("quality", quality() + (visit.isAdmitted && ms ? `, ${ms} ms round trip` : ""))
+  setText("line", [...(guestCount > 1 ? [`${guestCount} guests`] : []), ...(ms ? [`${ms} ms`] : [])].join(" · "))
 }
 
 function showRates(): void {
@@ -35,7 +41,8 @@ function showRates(): void {
 
 function onRights({ guests, ms, since }: Rights): void {
   roundTripMs = ms ?? 0
-  setText("line", [...(guests > 1 ? [`${guests} guests`] : []), ...(ms ? [`${ms} ms`] : [])].join(" · "))
+  measuredAt = performance.now()
+  guestCount = guests
   // Tor Browser's clock is UTC, so the zone is named.
   setText("since", new Date(since).toLocaleTimeString([], { timeZoneName: "short" }))
   showQuality()

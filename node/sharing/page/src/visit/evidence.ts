@@ -13,6 +13,8 @@ import { FILE_BYTES_MAX, PART_BYTES, VisitFile } from "./visit-file.ts"
 /** A statement is due every 5 seconds. It is overdue after this much video, which a stalled connection never adds. */
 const OVERDUE_MS = 30_000
 const UNSIGNED_BYTES_MAX = 64_000_000
+/** Such as 20261231T120000Z. It keeps the files apart, because a reload numbers the parts from 1 again. */
+const LOADED = new Date().toISOString().replace(/[-:]|\.\d+/g, "")
 
 /** A frame with the segment header that it needs, or a chat line. */
 interface Item {
@@ -124,7 +126,7 @@ function show(): void {
 
 function save(): void {
   const { part, content } = visitFile.save(visit.isOver)
-  saveFile(`lucid-visit-${sessionName}-part${part}.mp4`, content)
+  saveFile(`lucid-visit-${sessionName}-${LOADED}-part${part}.mp4`, content)
   hasAskedToSave = hasDropped = false
   if (visitFile.isUnconfirmed)
     notify(`Once part ${part} is on your disk, press “Part is saved” to free its memory. Otherwise save again.`, true)
