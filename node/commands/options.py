@@ -85,6 +85,8 @@ class CommandParser(argparse.ArgumentParser):
         self.group = ""
         self.details: Sequence[str] = ()
         self.commands: list[CommandParser] = []
+        self.take_words: Callable[[argparse.Namespace, list[str]], None] | None = None
+        """Takes the positional arguments after an option, for which argparse has no place once it has read a list."""
         self._examples: Sequence[str] = ()
         self._preferred_options = set[str]()
         self._definition: Callable[[CommandParser], None] | None = None
@@ -171,6 +173,11 @@ class CommandParser(argparse.ArgumentParser):
         """
         self._load()
         parsed, unknown = super().parse_known_args(args, namespace)
+        if unknown and self.take_words is not None:
+            end = unknown.index("--") if "--" in unknown else len(unknown)
+            if not any(map(self._parse_optional, unknown[:end])):
+                self.take_words(parsed, unknown[:end] + unknown[end + 1 :])
+                return parsed, []
         if unknown and self._join_wrapped_link(parsed, unknown):
             return parsed, []
         if unknown:  # argparse would leave this to the top-level parser, which does not know this command's options

@@ -3,56 +3,115 @@
 import argparse
 from collections.abc import Iterator
 
+from consensus.ids import SessionId
 from node.commands.confirming import add_yes
+from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.sessions.calls import (
     DELETE,
+    DELETE_SESSIONS,
     DELETE_UNKNOWN,
     DELETION_PLAN,
     DeleteArguments,
+    DeleteResult,
+    DeleteSessionsArguments,
     DeleteUnknownArguments,
     DeletionPlanArguments,
     OrphanSummary,
     PlannedDeletion,
 )
-from node.sessions.local_fallback import ask_or_run_locally
+from node.sessions.deletions.remains import Remainder, find_remains
+from node.sessions.local import LocalSessions
+from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Delete sessions. Exit with 1 if one is on legal hold or the user declines."""
-    if bool(args.session) is args.unknown:
-        raise UsageError("name either the sessions to delete or `--unknown`: `lucid-node sessions` lists the sessions")
+    if [bool(args.session), has_filters(args), args.unknown].count(True) != 1:
+        raise UsageError(
+            "name either the sessions to delete, a filter or `--unknown`: `lucid-node sessions` lists the sessions"
+        )
     if args.unknown:
         return _delete_unknown(args, home, console)
-    plans = ask_or_run_locally(home, DELETION_PLAN, DeletionPlanArguments(sessions=args.session), args.passphrase_file)[
-        "sessions"
-    ]
-    new = [plan for plan in plans if plan["deletion"] is None]
-    for line in _format_plans(plans):
+    caller = NodeCaller(home, args.passphrase_file)
+    named, skipped = (args.session, []) if args.session else _select(args, caller, console)
+    plans = caller.ask(DELETION_PLAN, DeletionPlanArguments(sessions=named))["sessions"]
+    new = {plan["session"]: plan for plan in plans if plan["deletion"] is None}
+    for line in _format_plans(plans if args.session or not new else [*new.values()], has_network=home.network.exists()):
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
     reason = console.ask_reason("Why is it deleted?") if new and not (args.yes or args.reason) else args.reason
-    done = [
-        ask_or_run_locally(home, DELETE, DeleteArguments(session=plan["session"], reason=reason), args.passphrase_file)
-        for plan in new
-    ]
-    if done:
-        total = size(sum(plan["size"] for plan in new))
+    console.log_sessions(new)
+    # Sessions that were deleted before are included, which finishes whatever was left of them.
+    sessions = [plan["session"] for plan in plans]
+    done = _delete_sessions(caller, sessions, reason)
+    _print_result(console, plans, done, skipped, _erase_elsewhere(caller, sessions))
+    return NO if skipped else DONE
+
+
+def _select(args: argparse.Namespace, caller: NodeCaller, console: Console) -> tuple[list[str], list[str]]:
+    """Return the matching sessions that can be deleted, and the others."""
+    named, skipped = list[str](), list[str]()
+    for row in matching_sessions(args, caller, is_local=True):
+        if row["legal_hold"] or row["recorder"]:
+            console.warn(
+                f"session {row['session'][:12]} is kept: it is {'on legal hold' if row['legal_hold'] else 'being recorded'}"
+            )
+            skipped.append(row["session"])
+        else:
+            named.append(row["session"])
+    return named, skipped
+
+
+def _delete_sessions(caller: NodeCaller, sessions: list[str], reason: str) -> list[DeleteResult]:
+    try:
+        return caller.ask(DELETE_SESSIONS, DeleteSessionsArguments(sessions=sessions, reason=reason))["sessions"]
+    except UsageError:  # a daemon of an earlier release lacks the call; an invalid argument is refused again
+        return [caller.ask(DELETE, DeleteArguments(session=session, reason=reason)) for session in sessions]
+
+
+def _erase_elsewhere(caller: NodeCaller, names: list[str]) -> list[Remainder]:
+    """Apply the deletions to the backups, and return what remains anywhere."""
+    if not names:
+        return []
+    home = caller.home
+    sessions = {SessionId(bytes.fromhex(name)) for name in names}
+    return find_remains(LocalSessions.of(home), home.backups, sessions)
+
+
+def _print_result(
+    console: Console,
+    plans: list[PlannedDeletion],
+    results: list[DeleteResult],
+    skipped: list[str],
+    remains: list[Remainder],
+) -> None:
+    sizes = {plan["session"]: plan["size"] for plan in plans if plan["deletion"] is None}
+    if sizes:
         console.say(
-            f"Deleted {format_count(len(done), 'session')}, {total}. "
-            "`lucid-node verify SESSION` shows what can still be "
-            "proven."
+            f"Deleted {format_count(len(sizes), 'session')}, {size(sum(sizes.values()))}. "
+            "`lucid-node verify SESSION` shows what can still be proven."
         )
-    before = [{"session": plan["session"], "deletion": plan["deletion"]} for plan in plans if plan["deletion"]]
-    console.result({"deleted": done, "deleted_before": before, "bytes": sum(plan["size"] for plan in new)})
-    return DONE
+    if remains:
+        console.say("What remains:")
+    for remainder in remains:
+        console.say(f"  {remainder.what}: {remainder.where}, {remainder.until}")
+    console.result(
+        {
+            "deleted": [result for result in results if result["session"] in sizes],
+            "deleted_before": [result for result in results if result["session"] not in sizes],
+            "bytes": sum(sizes.values()),
+            "skipped": skipped,
+            "remains": [remainder._asdict() for remainder in remains],
+        }
+    )
 
 
-def _format_plans(plans: list[PlannedDeletion]) -> Iterator[str]:
+def _format_plans(plans: list[PlannedDeletion], *, has_network: bool) -> Iterator[str]:
     for plan in plans:
         label = f"  {plan['label']}" if plan["label"] else ""
         what = f"{format_count(plan['chunks'], 'chunk')}, {size(plan['size'])}"
@@ -60,10 +119,8 @@ def _format_plans(plans: list[PlannedDeletion]) -> Iterator[str]:
             what = f"was deleted at {format_time(plan['deletion']['at'])}"
         yield f"  {plan['session'][:12]}  {format_time(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
-        yield (
-            "The video and the audit trail will be deleted permanently, here and on storage nodes. "
-            "The signed and anchored records remain verifiable."
-        )
+        where = "here, in backups and on storage nodes" if has_network else "here and in backups"
+        yield f"The recording, audit trail, label, notes and bookmarks will be deleted permanently, {where}."
 
 
 def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -96,7 +153,8 @@ def define_delete(parser: CommandParser) -> None:
     """Define `lucid-node delete`."""
     parser.describe(
         logged(delete),
-        "Deletes the video and the audit trail permanently. The signed and anchored records remain and can still be "
+        "Permanently deletes the recording, audit trail, label, notes and bookmarks of the sessions that you name or "
+        "that match every filter, also in backups, and prints what remains. The signed records can still be "
         "verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` "
         "under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",
         examples=['lucid-node delete last --reason "requested by the customer"'],
@@ -109,6 +167,8 @@ def define_delete(parser: CommandParser) -> None:
         help="the reason, which is signed with the deletion (default: ask, unless --yes is given)",
     )
     add_yes(parser)
+    add_filters(parser)
+    parser.keep_abbreviations("--unknown", "--help", "--home")
     parser.add_argument(
         "--unknown",
         action="store_true",

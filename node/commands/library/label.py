@@ -1,31 +1,39 @@
 """The `label`, `note` and `hold` commands. The daemon stores the annotation if it is running, else the command does."""
 
 import argparse
+from collections.abc import Callable
 
+from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count
-from node.exits import DONE
+from node.exits import DONE, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sessions.calls import (
+    ANNOTATE,
     HOLD,
     LABEL,
     NOTE,
     RELEASE,
+    AnnotateArguments,
     AnnotationChange,
     HoldArguments,
     ReleaseArguments,
     SessionTextArguments,
 )
-from node.sessions.local_fallback import ask_or_run_locally
+from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Set or remove a session's label."""
-    change = ask_or_run_locally(
-        home, LABEL, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
+    """Set or remove the label of sessions."""
+    caller = NodeCaller(home, args.passphrase_file)
+    sessions = _select(args, caller, "name either the sessions or a filter, and then the label")
+    if len(sessions) == 1:
+        changes = [caller.ask(LABEL, SessionTextArguments(session=sessions[0], text=args.text))]
+    else:
+        changes = caller.ask(ANNOTATE, AnnotateArguments(sessions=sessions, action="label", text=args.text))["sessions"]
+    return _print_result(
+        args, console, changes, lambda change: f"is labelled {change['label']}" if change["label"] else "has no label"
     )
-    words = f"is labelled {change['label']}" if change["label"] else "has no label"
-    return _print_result(console, change, words)
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -33,37 +41,79 @@ def note(args: argparse.Namespace, home: Home, console: Console) -> int:
     change = ask_or_run_locally(
         home, NOTE, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
     )
-    return _print_result(console, change, f"has {format_count(len(change['notes']), 'note')}")
+    console.say(f"Session {change['session'][:12]} has {format_count(len(change['notes']), 'note')}.")
+    console.log_sessions([change["session"]])
+    console.result(change)
+    return DONE
 
 
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Place a legal hold on a session, or with --release remove it."""
-    if args.release:
-        reason = console.ask_reason("Why is the hold released?") if args.reason is None else args.reason
-        release = ReleaseArguments(session=args.session, reason=reason, actor=args.actor)
-        change = ask_or_run_locally(home, RELEASE, release, args.passphrase_file)
+    """Place a legal hold on sessions, or with --release remove it."""
+    caller = NodeCaller(home, args.passphrase_file)
+    sessions = _select(args, caller, "name either the sessions or a filter")
+    reason = args.reason or ""
+    if args.release and args.reason is None:
+        reason = console.ask_reason("Why is the hold released?")
+    if len(sessions) > 1:
+        action = "release" if args.release else "hold"
+        asked = AnnotateArguments(sessions=sessions, action=action, text=reason, actor=args.actor)
+        changes = caller.ask(ANNOTATE, asked)["sessions"]
+    elif args.release:
+        changes = [caller.ask(RELEASE, ReleaseArguments(session=sessions[0], reason=reason, actor=args.actor))]
     else:
-        change = ask_or_run_locally(
-            home, HOLD, HoldArguments(session=args.session, reason=args.reason or ""), args.passphrase_file
-        )
+        changes = [caller.ask(HOLD, HoldArguments(session=sessions[0], reason=reason))]
     return _print_result(
-        console, change, "is on hold and cannot be deleted" if change["legal_hold"] else "is not on hold"
+        args,
+        console,
+        changes,
+        lambda change: "is on hold and cannot be deleted" if change["legal_hold"] else "is not on hold",
     )
 
 
-def _print_result(console: Console, change: AnnotationChange, words: str) -> int:
-    console.say(f"Session {change['session'][:12]} {words}.")
-    console.result(change)
+def _select(args: argparse.Namespace, caller: NodeCaller, usage: str) -> list[str]:
+    if bool(args.session) is has_filters(args):
+        raise UsageError(f"{usage}: `lucid-node sessions` lists the sessions")
+    if args.session:
+        return list(args.session)
+    rows = [row for row in matching_sessions(args, caller) if row["state"] != "deleted" or row["legal_hold"]]
+    if not rows:
+        raise NotFoundError("only deleted sessions match: `lucid-node sessions` lists all")
+    return [row["session"] for row in rows]
+
+
+def _print_result(
+    args: argparse.Namespace,
+    console: Console,
+    changes: list[AnnotationChange],
+    words: Callable[[AnnotationChange], str],
+) -> int:
+    console.log_sessions(change["session"] for change in changes)
+    for change in changes:
+        console.say(f"Session {change['session'][:12]} {words(change)}.")
+    console.result(changes[0] if len(args.session) == 1 else {"sessions": changes})
     return DONE
+
+
+def _add_selection(parser: CommandParser) -> None:
+    parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
+    add_filters(parser)
+    parser.keep_abbreviations("--help", "--home")
+
+
+def _take_label(args: argparse.Namespace, words: list[str]) -> None:
+    *args.session, args.text = [*args.session, args.text, *words]
 
 
 def define_label(parser: CommandParser) -> None:
     """Define `lucid-node label`."""
     parser.describe(
-        logged(label), "Your paired devices see the label too.", examples=['lucid-node label last "Monday shift"']
+        logged(label),
+        "Labels the sessions that you name, or those that match every filter. Your paired devices see the label too.",
+        examples=['lucid-node label last "Monday shift"', 'lucid-node label --last 3 "Audit"'],
     )
-    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    _add_selection(parser)
     parser.add_argument("text", metavar="TEXT", help="the label; an empty string removes it")
+    parser.take_words = _take_label
 
 
 def define_note(parser: CommandParser) -> None:
@@ -77,11 +127,12 @@ def define_hold(parser: CommandParser) -> None:
     """Define `lucid-node hold`."""
     parser.describe(
         logged(hold, action=lambda args: "release" if args.release else "hold"),
+        "Name the sessions, or select them with filters. "
         "A session on legal hold cannot be deleted, either by `delete` or by the retention period. "
         "A released hold stays visible in `lucid-node sessions`, with who released it, when and why.",
         examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release --reason settled"],
     )
-    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    _add_selection(parser)
     parser.add_argument(
         "--reason",
         metavar="TEXT",

@@ -31,14 +31,14 @@ class Remainder(NamedTuple):
 def find_remains(local: LocalSessions, backup_state: Path, sessions: Collection[SessionId]) -> list[Remainder]:
     """Return what remains of deleted sessions. Blocks; raises CommandError."""
     has_network = local.network_file.exists()
-    remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *in_backups(backup_state, sessions)]
+    remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *_in_backups(backup_state, sessions)]
     if has_network:
         until = "until each has been online at the same time as this node"
         remains.append(Remainder("replicas", _COPY, "storage nodes and your other devices", until))
     return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
 
 
-def in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:
+def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:
     """Yield the backup destinations that may have content of the sessions."""
     for receipt in load_receipts(backup_state):
         if receipt.present.isdisjoint(sessions):

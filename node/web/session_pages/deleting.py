@@ -5,8 +5,12 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from consensus.ids import SessionId
 from node.exits import CommandError, UsageError
+from node.home.data_directory import Home
 from node.sessions.calls import DELETE, DELETION_PLAN, DeleteArguments, DeletionPlanArguments
+from node.sessions.deletions.remains import Remainder, find_remains
+from node.sessions.local import LocalSessions
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClient, DaemonClientDep
@@ -35,6 +39,10 @@ async def delete_session(request: Request, ask: DaemonClientDep, wanted: str, se
     return see_other(f"/sessions/{done['session']}")
 
 
+def _find_remains(home: Home, session: str) -> list[Remainder]:
+    return find_remains(LocalSessions.of(home), home.backups, {SessionId(bytes.fromhex(session))})
+
+
 async def _render_plan(request: Request, ask: DaemonClient, wanted: str, reason: str = "", wrong: str = "") -> Response:
     heading = await ask.run_in_thread(session_heading, wanted)
     status = 409 if wrong else 200
@@ -43,5 +51,6 @@ async def _render_plan(request: Request, ask: DaemonClient, wanted: str, reason:
         (plan,) = (await ask(DELETION_PLAN, DeletionPlanArguments(sessions=[heading["session"]])))["sessions"]
     except CommandError as error:
         wrong = str(error)
-    values = {"plan": plan, "reason": reason, "wrong": wrong}
+    remains = await ask.run_in_thread(_find_remains, heading["session"])
+    values = {"plan": plan, "remains": remains, "reason": reason, "wrong": wrong}
     return page(request, "delete.html", status=status, **heading, **values)

@@ -1,0 +1,91 @@
+"""The options that select sessions for `sessions`, `label`, `hold` and `delete`."""
+
+import argparse
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from node import value_parsers
+from node.commands.options import CommandParser
+from node.exits import NotFoundError, UsageError
+from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
+from node.sessions.local import LocalSessions
+
+if TYPE_CHECKING:
+    from node.sessions.local_fallback import NodeCaller
+
+_VALUES: Final = ("last", "on", "since", "until", "longer_than", "shorter_than", "state", "label", "search")
+
+
+def has_filters(args: argparse.Namespace) -> bool:
+    """Return whether any filter was given."""
+    return bool(args.all or args.held or any(getattr(args, name) is not None for name in _VALUES))
+
+
+def read_filters(args: argparse.Namespace, page: int | None = None) -> Selection:
+    """Build the selection from the options, limited to a `page` by default. Raise UsageError if they conflict."""
+    if args.last is not None and args.all:
+        raise UsageError("--all and --last N cannot be combined: use one of them")
+    spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
+    ends = [end for _, end in spans if end is not None]
+    return Selection(
+        begin=max(begin or 0 for begin, _ in spans),
+        end=min(ends, default=None),
+        longer_s=args.longer_than,
+        shorter_s=args.shorter_than,
+        label=fold_text(args.label or ""),
+        search=fold_text(args.search or ""),
+        states=frozenset(args.state or ()),
+        held=args.held,
+        last=page if args.last is None and not args.all else args.last,
+    )
+
+
+def matching_sessions(args: argparse.Namespace, caller: "NodeCaller", *, is_local: bool = False) -> list[ListedSession]:
+    """Return the sessions that a command is to change. Raise CommandError if there are none."""
+    for name in ("label", "search"):
+        if getattr(args, name) is not None and not fold_text(getattr(args, name)):  # such as an unset shell variable
+            raise UsageError(f"an empty --{name} would match every session: give a text, or use --all")
+    wanted = replace(read_filters(args), is_local=is_local)
+    caller.home.check()
+    rows = list_sessions(LocalSessions.of(caller.home), wanted, caller.unlock).rows
+    if not rows:
+        raise NotFoundError("no session matches: `lucid-node sessions` lists all")
+    return rows
+
+
+def add_filters(parser: CommandParser, all_help: str = "all sessions") -> None:
+    """Add the filter options."""
+    filters = parser.add_argument_group("filters")
+    filters.add_argument("--last", metavar="N", type=value_parsers.count, help="only the newest N sessions")
+    filters.add_argument("--all", action="store_true", help=all_help)
+    filters.add_argument(
+        "--on",
+        metavar="DATE",
+        type=value_parsers.span,
+        help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
+    )
+    filters.add_argument(
+        "--since",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='running at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
+    )
+    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="running at this time or earlier")
+    filters.add_argument(
+        "--longer-than", metavar="TIME", type=value_parsers.duration, help="longer than this, such as 90s, 5m or 1h30m"
+    )
+    filters.add_argument("--shorter-than", metavar="TIME", type=value_parsers.duration, help="shorter than this")
+    filters.add_argument(
+        "--state",
+        metavar="STATE",
+        type=value_parsers.words_of(*STATES),
+        action="extend",
+        help=f"in one of these states, separated by commas: {', '.join(STATES)}",
+    )
+    filters.add_argument("--held", action="store_true", help="on legal hold")
+    filters.add_argument("--label", metavar="TEXT", help="with this text in the label, ignoring case and accents")
+    filters.add_argument(
+        "--search",
+        metavar="TEXT",
+        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
+    )
