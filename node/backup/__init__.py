@@ -6,6 +6,8 @@
     DEST/‹series›/copies/‹time›       a snapshot: the list of its pieces (node/backup/destinations/repository)
     DEST/‹series›/pieces/ab/‹name›    records and small files, in content-defined pieces (node/backup/contents)
     DEST/‹series›/chunks/ab/‹name›    a sealed chunk, retained until its session is deleted
+    DEST/‹series›/deletions/ab/‹name› a list of deleted sessions (node/backup/deletions/tombstones)
 
-A snapshot is written after everything that it refers to. Only node/backup/prune deletes backed-up data.
+A snapshot is written after everything that it refers to. Only node/backup/prune and
+node/backup/deletions/eraser delete backed-up data.
 """

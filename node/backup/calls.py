@@ -9,14 +9,28 @@ class BackupsArguments(TypedDict):
     """The arguments of `backups`."""
 
     do: NotRequired[
-        Annotated[str | None, "`backup`, or `drill` for a restore test. Omit it to only report the running job."]
+        Annotated[
+            str | None,
+            "`backup`, `drill` for a restore test, or `erase` to remove deleted sessions from all destinations and wait "
+            "for the result. Omit it to only report the running job.",
+        ]
     ]
+
+
+class ErasureRow(TypedDict):
+    """What remains of the deleted sessions at one destination."""
+
+    place: Annotated[str, "The destination."]
+    remaining: Annotated[list[str], "The deleted sessions that it may still hold."]
+    reason: Annotated[str, "Why they remain."]
+    until: Annotated[str, "The event that removes them."]
 
 
 class BackupsResult(TypedDict):
     """The result of `backups`."""
 
     doing: Annotated[str | None, "The job that is running."]
+    erasures: NotRequired[Annotated[list[ErasureRow], "The result of `erase`."]]
 
 
 BACKUPS: Final = DaemonCall(
@@ -24,5 +38,5 @@ BACKUPS: Final = DaemonCall(
     BackupsArguments,
     BackupsResult,
     "Queue a backup or a restore test.",
-    details="Only available if a backup destination is configured.",
+    details="Apart from `erase`, only available if a backup destination is configured.",
 )

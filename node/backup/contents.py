@@ -9,7 +9,7 @@ a record changes only the piece that contains it.
 
 import os
 import struct
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
 from zlib import crc32
@@ -17,8 +17,10 @@ from zlib import crc32
 from consensus.encoding import MalformedError
 from node.console import size
 from node.exits import reason
+from node.sessions.parts import SNAPSHOT_TABLES
+from node.store import Key
 from node.store.reading import Reader
-from node.store.redo import LOGGED
+from node.store.rows import decode, encode
 
 FILE = b"F"
 RECORD = b"S"
@@ -26,7 +28,7 @@ PIECE_BYTES_MIN: Final = 128 << 10
 PIECE_BYTES_MAX: Final = 4 << 20
 FILE_BYTES_MAX: Final = 50_000_000
 """The size limit of a file, which is stored and fetched in one piece. Lucid writes no larger one."""
-TABLES: Final = (LOGGED - {"journal", "tron", "replicas", "holdings"}) | {"summaries"}
+TABLES: Final = SNAPSHOT_TABLES | {"earned", "pool"}
 """The tables that peers cannot restore. A stale journal of votes or payments could make a node equivocate or pay twice,
 so a restored node has none, as after `keys import`. Replicas stored for other owners are excluded too.
 """
@@ -68,6 +70,11 @@ class PieceWriter:
         if self._piece:
             self._emit(bytes(self._piece))
             self._piece.clear()
+
+
+def pack_rows(rows: Iterable[tuple[bytes, bytes]]) -> bytes:
+    """Return the piece that consists of these rows."""
+    return b"".join(_ROW.pack(len(key), len(value)) + key + value for key, value in rows)
 
 
 def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -137,6 +144,20 @@ def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
         tables |= (READ_AT_START | READ_LATER) - {"journal"}
     for key, value in reader.snapshot_rows(sorted(tables)):
         yield RECORD + key, value
+
+
+def record_key(table: str, key: Key) -> bytes:
+    """Return the row key of a record in the store."""
+    return RECORD + encode((table, *key))
+
+
+def split_record_key(encoded: bytes) -> tuple[str, Key]:
+    """Return the table and the key of a record. Raises MalformedError."""
+    try:
+        table, *key = decode(encoded[len(RECORD) :])
+    except ValueError as error:
+        raise MalformedError(str(error)) from error
+    return str(table), tuple(key)
 
 
 def file_key(root: Path, path: Path) -> bytes:

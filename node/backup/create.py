@@ -12,9 +12,10 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
-from consensus.ids import Digest
+from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from node.backup.contents import PieceWriter, records, write_files
+from node.backup.deletions.eraser import DestinationEraser
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
@@ -22,19 +23,22 @@ from node.backup.destinations.inventory import Coverage, SessionInventory
 from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.destinations.locks import DestinationLocks, LockedError
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
-from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot
+from node.backup.destinations.snapshots import StoredSnapshot
 from node.backup.destinations.vaults import store_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.local_lock import BackupRunningError, backup_lock
-from node.backup.options import BackupOptions
+from node.backup.options import BackupOptions, includes_recordings
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
-from node.backup.recordings import RecordingBackup
+from node.backup.receipts import write_receipt
+from node.backup.recordings import RecordingBackup, sessions_in
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.sessions.backup_receipts import BackupReceipt, load_receipt, save_receipt
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import is_outdated, open_for_reading
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
@@ -145,8 +149,8 @@ def back_up(
         reader = stack.enter_context(open_for_reading(stored)) if has_records else None
         warnings = identify(paths.state, secrets, store, known, init=options.init)
         stack.enter_context(locks.writing())
-        catalog = SnapshotCatalog(store, SnapshotSeries.all_of(secrets), known)
-        made = _BackupRun(source, catalog, known, locks, options).run(reader, stack, progress)
+        eraser = DestinationEraser(store, secrets, reader, known, locks)
+        made = _BackupRun(source, eraser, known, locks, options).run(reader, stack, progress)
     return replace(made, warnings=(*warnings, *made.warnings))
 
 
@@ -156,19 +160,22 @@ class _BackupRun:
     def __init__(
         self,
         source: BackupSource,
-        catalog: SnapshotCatalog,
+        eraser: DestinationEraser,
         known: DestinationCache,
         locks: DestinationLocks,
         options: BackupOptions,
     ) -> None:
         self._source = source
         self._paths = source.paths
-        self._catalog = catalog
+        self._eraser = eraser
+        self._catalog = catalog = eraser.catalog
+        self._has_network = source.sessions.network_file.exists()
         self._known = known
         self._locks = locks
         self._options = options
         self._store = catalog.store
         self._series = catalog.series[0]
+        self._deleted = eraser.deleted()
         self._at = wall_ms()
         self._faults = list[str]()
         self._warnings = list[str]()
@@ -179,53 +186,91 @@ class _BackupRun:
         series = self._series
         store = self._store
         catalog = self._catalog
-        listed, chunks = cached_chunks(series, store, self._known, catalog.names(), self._at)
+        listed, chunks = cached_chunks(series, store, self._known, self._listing_key(), self._at)
         pieces = series.objects(store, "pieces")
-        damaged = self._recheck_damaged(pieces, chunks)
         formers = [former for former in catalog.series[1:] if former.name not in self._retired or catalog.names(former)]
         stored = {series: chunks} | {former: list_chunks(former, store) for former in formers}
+        receipt = load_receipt(self._paths.state, store.title)
+        if self._options.chunks is None:
+            wanted = includes_recordings(receipt, has_network=self._has_network, has_chunks=any(stored.values()))
+            self._options = replace(self._options, chunks=wanted)
+        damaged = self._recheck_damaged(pieces, stored)
         uploader = PieceUploader(self._paths, series, store, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
+        present = self._note_upload(receipt, inventory)
         sent = self._upload(uploader, recordings, progress)
         has_vault = store_vault(series, store, self._source.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         name = self._write_snapshot(copy, formers)
+        self._eraser.announce(append_only=self._options.append_only, fresh=name)
         pruner = Pruner(catalog, Coverage(store, inventory, series, copy, inventory_pieces), self._locks)
         self._prune(pruner, name, uploader.stored, recordings, has_vault=has_vault)
         for object_name in pruner.damaged:
             chunks.discard(digest_of(object_name))
             self._faults.append(f"{object_name} cannot be read back from {store.title}: run the backup again")
+        self._write_receipt(inventory, recordings, present)
         still = [
             object_name
             for object_name in damaged
-            if object_name not in uploader.uploaded and digest_of(object_name) not in chunks
+            if object_name not in uploader.uploaded and not chunks.get(digest_of(object_name))
         ]
         self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
-        cache_chunks(series, store, self._known, catalog.names(), listed, chunks)
+        cache_chunks(series, store, self._known, self._listing_key(), listed, chunks)
         left_out = 0 if self._options.chunks else recordings.pending_bytes
         faults = (*self._faults, *recordings.faults.messages())
         warnings = (*self._warnings, *pruner.warnings)
-        return BackupResult(copy, name, sent, left_out, pruner.removed, faults, warnings)
+        return BackupResult(copy, name, sent, left_out, pruner.removed + self._eraser.removed, faults, warnings)
 
-    def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
+    def _listing_key(self) -> list[str]:
+        """Return the names that change whenever another machine adds or removes chunks."""
+        return [*self._catalog.names(), *self._eraser.stored.names]
+
+    def _note_upload(self, receipt: BackupReceipt | None, inventory: SessionInventory) -> frozenset[SessionId]:
+        """Record and return the sessions that may be at the destination, even if this run is interrupted."""
+        present = frozenset(map(SessionId, inventory.sessions))
+        if receipt is None:
+            return present if self._catalog.names() else present - self._deleted
+        present = receipt.present | (present - self._deleted)
+        if present != receipt.present:
+            save_receipt(self._paths.state, replace(receipt, present=present))
+        return present
+
+    def _write_receipt(
+        self, inventory: SessionInventory, recordings: RecordingBackup, present: frozenset[SessionId]
+    ) -> None:
+        receipt = BackupReceipt(
+            self._store.title,
+            self._at,
+            append_only=self._options.append_only,
+            with_recordings=bool(self._options.chunks),
+            complete=inventory.closed().difference(recordings.incomplete, self._eraser.deleted()),
+            present=present - self._eraser.erased,
+        )
+        write_receipt(self._paths, self._store, receipt)
+
+    def _recheck_damaged(self, pieces: dict[str, int], stored: dict[SnapshotSeries, DigestTable]) -> list[str]:
         """Read the objects that a restore test reported. Unlist and return those that are still damaged."""
         damaged = []
         for name in self._known.read_note(DAMAGED):
-            if not name.startswith(f"{self._series.name}/"):
+            series = next((series for series in stored if name.startswith(f"{series.name}/")), None)
+            if series is None:
                 continue
+            is_chunk = name.startswith(series.prefix("chunks"))
             with suppress(ObjectNotFoundError, ObjectChangedError):
-                if self._options.chunks or not name.startswith(self._series.prefix("chunks")):
-                    self._series.get(self._store, name)
+                if self._options.chunks or not is_chunk:
+                    series.get(self._store, name)
                     continue
             if name in self._catalog.readable:  # from the cache
-                self._series.put(self._store, name, pack(self._catalog.readable[name].copy))
+                series.put(self._store, name, pack(self._catalog.readable[name].copy))
+            elif name in self._eraser.stored.names and name not in self._eraser.stored.damaged:
+                series.put(self._store, name, self._known.read_immutable(series, name))
             elif name in pieces:
                 damaged.append(name)
                 del pieces[name]
-            elif name.startswith(self._series.prefix("chunks")) and digest_of(name) in chunks:
+            elif is_chunk and digest_of(name) in stored[series]:
                 damaged.append(name)
-                chunks.discard(digest_of(name))
+                stored[series].put(digest_of(name), 0)  # no chunk has this size, and a deletion still finds it
         return damaged
 
     def _collect(
@@ -251,8 +296,15 @@ class _BackupRun:
                 inventory.observe(key, value)
                 pieces.add(key, value)
             pieces.end()
-        recordings = RecordingBackup(self._paths, local.open_chunks(), local.journals, reader, self._store, stored)
-        recordings.survey(inventory.sessions, wanted=options.chunks)
+        recordings = RecordingBackup(
+            self._paths, local.open_chunks(), local.journals, reader, self._store, stored, self._deleted
+        )
+        recordings.survey(inventory.sessions, wanted=bool(options.chunks), has_network=self._has_network)
+        if elsewhere := self._deleted.intersection(inventory.sessions) - sessions_in(reader, DELETIONS):
+            self._warnings.append(
+                f"{format_count(len(elsewhere), 'session was', 'sessions were')} deleted on another machine and left "
+                f"out, such as {min(elsewhere).hex()[:12]}: use `lucid-node delete` here too, or `lucid-node hold`"
+            )
         recordings.write_metadata_archives(pieces)
         if options.chunks:
             self._faults += recordings.storage_faults()
@@ -260,7 +312,7 @@ class _BackupRun:
             count = format_count(recordings.only_there, "chunk is", "chunks are")
             self._warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
         count_before = len(uploader.digests)
-        inventory.write(pieces, with_recordings=options.chunks)
+        inventory.write(pieces, with_recordings=bool(options.chunks))
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
 
@@ -311,11 +363,20 @@ class _BackupRun:
             )
         except LockedError as error:
             self._warnings.append(f"old data stays at {self._store.title} until the next backup, because {error}")
-        if count := sum(1 for _ in recordings.of_deleted_sessions()):
+        if self._eraser.obstacle:
+            self._warnings.append(
+                f"damaged or unknown data at {self._store.title} may hold deleted sessions: "
+                f"`lucid-node backup forget {self._eraser.obstacle}` removes it"
+            )
+        if held := self._eraser.held:
+            self._warnings.append(
+                f"{format_count(len(held), 'deleted session')} will stay at {self._store.title} while another machine "
+                "has a legal hold"
+            )
+        elif count := sum(1 for _ in recordings.of_deleted_sessions()):
             self._warnings.append(
                 f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._store.title} until a backup "
-                "may "
-                "delete"
+                "may delete"
             )
 
     def _remove(
@@ -330,15 +391,17 @@ class _BackupRun:
             for name, snapshot in catalog.readable.items()
             if name in written and snapshot.series == series
         }
-        pruner.remove_deleted(recordings)
         expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
         pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
+        self._eraser.erase(recordings.stored)
         if isinstance(self._store, DirectoryObjectStore):
             self._store.remove_leftovers(series.name)
         for former in list(recordings.stored)[1:]:
             names = {name for name in catalog.names(former) if name in catalog.readable}
             self._retired.discard(former.name)
+            if self._eraser.held:  # their only chunks may be under this key
+                continue
             if names <= covered & written and pruner.retire(former, recordings, with_vault=has_vault):
                 self._retired.add(former.name)
             elif names <= covered and not names <= written:

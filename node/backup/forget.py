@@ -1,7 +1,7 @@
 """Removing snapshots and stale locks at the owner's request."""
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from consensus.ids import Millis
 from node.backup.destinations.cache import DestinationCache
@@ -13,8 +13,10 @@ from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, 
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
 from node.backup.prune import Pruner
+from node.backup.receipts import limit_receipt
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
+from node.sessions.backup_receipts import load_receipt, save_receipt
 from node.wallet.vault import Secrets
 
 
@@ -46,6 +48,7 @@ def forget(
     locks = DestinationLocks(store, DestinationKey.of(secrets), known)
     with backup_lock(paths):
         if not any(key_series.list_snapshots(store) for key_series in series):
+            limit_receipt(paths.state, store.title, ())
             raise no_snapshot(SnapshotCatalog(store, series))
         identify(paths.state, secrets, store, known)
         with locks.writing():
@@ -71,6 +74,11 @@ def forget(
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
+            receipt = load_receipt(paths.state, store.title)
+            staying = {snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going}
+            if receipt is not None and receipt.made not in staying:
+                complete = receipt.complete & pruner.coverage.inventory.closed()
+                save_receipt(paths.state, replace(receipt, made=newest.copy.at, complete=complete))
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
             for key_series in affected:

@@ -1,7 +1,7 @@
 """The lock that allows one backup operation at a time in a data directory. Destinations have their own locks."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from node.backup.paths import BackupPaths
 from node.exits import UnavailableError
@@ -14,10 +14,28 @@ class BackupRunningError(UnavailableError):
 
 @contextmanager
 def backup_lock(paths: BackupPaths) -> Iterator[None]:
-    """Hold the data directory's backup lock. Raises BackupRunningError if another process holds it."""
-    with suppress(OSError):
-        paths.state.mkdir(mode=0o700, exist_ok=True)
-    with file_lock(
-        paths.lock, busy=BackupRunningError(f"another backup of {paths.root} is running: wait for it to finish")
-    ):
+    """Hold the backup lock, after waiting for an erasure. Raises BackupRunningError if anything else holds it."""
+    with ExitStack() as stack:
+        with _turn(paths):
+            stack.enter_context(file_lock(paths.lock, busy=_running(paths)))
         yield
+
+
+@contextmanager
+def erasure_lock(paths: BackupPaths) -> Iterator[None]:
+    """Hold the backup lock and make others wait for it, since a node erases without being asked to."""
+    with _turn(paths), file_lock(paths.lock, busy=_running(paths)):
+        yield
+
+
+@contextmanager
+def _turn(paths: BackupPaths) -> Iterator[None]:
+    with ExitStack() as stack:
+        with suppress(OSError):
+            paths.state.mkdir(mode=0o700, exist_ok=True)
+            stack.enter_context(file_lock(paths.state))
+        yield
+
+
+def _running(paths: BackupPaths) -> BackupRunningError:
+    return BackupRunningError(f"another backup of {paths.root} is running: wait for it to finish")

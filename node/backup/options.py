@@ -1,15 +1,19 @@
 """The options of a backup."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 
+from node.home.data_directory import Home
 from node.home.settings import Config
+from node.sessions.backup_receipts import BackupReceipt, load_receipt
 
 
 @dataclass(frozen=True, slots=True)
 class BackupOptions:
     """Backup options: the data to include, and how many daily, weekly and monthly snapshots to keep."""
 
-    chunks: bool = False
+    chunks: bool | None = None
+    """Whether to include the recordings. None leaves that to `includes_recordings`."""
     chain: bool = False
     days: int = 7
     weeks: int = 4
@@ -20,10 +24,31 @@ class BackupOptions:
     """Whether to start over at a destination that has lost this node's backups."""
 
 
-def options_from_config(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupOptions:
-    """Return the backup options from the settings; `chunks` and `chain` enable these parts in addition."""
+def includes_recordings(receipt: BackupReceipt | None, *, has_network: bool, has_chunks: bool = False) -> bool:
+    """Return the default for a destination: recordings are left to a network only if it has never received them."""
+    return (
+        not has_network or has_chunks or (receipt is not None and (receipt.with_recordings or bool(receipt.complete)))
+    )
+
+
+def effective_config(home: Home) -> Config:
+    """Return the settings with the default of `backup.chunks` resolved. Raises the errors of `Home.config`."""
+    config = home.config()
+    if not home.is_unset("chunks"):
+        return config
+    title = str(Path(config.backup_to)) if config.backup_to.startswith("/") else config.backup_to
+    chunks = includes_recordings(load_receipt(home.backups, title), has_network=home.network.exists())
+    return replace(config, backup_chunks=chunks)
+
+
+def options_from_config(
+    home: Home, config: Config, *, chunks: bool | None = None, chain: bool = False
+) -> BackupOptions:
+    """Return the backup options from the settings. `chunks` overrides them, and `chain` adds the chain."""
+    if chunks is None and not home.is_unset("chunks"):
+        chunks = config.backup_chunks
     return BackupOptions(
-        chunks=chunks or config.backup_chunks,
+        chunks=chunks,
         chain=chain or config.backup_chain,
         days=config.backup_days,
         weeks=config.backup_weeks,

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
+from node.sessions.parts import NOT_IN_SNAPSHOTS
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,10 +45,5 @@ class BackupSource:
     @classmethod
     def of(cls, home: Home) -> "BackupSource":
         """Return the data of a data directory. Raises the errors of `Home.config`."""
-        excluded = {
-            Path(home.config().store_chunks_to),
-            *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill, home.jobs),
-            *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring, home.traffic),
-            *(home.search.path, home.search_lock),  # derived, and must not outlive a deleted session
-        }
+        excluded = {Path(home.config().store_chunks_to), *(home.path / name for name in NOT_IN_SNAPSHOTS)}
         return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))

@@ -1,5 +1,4 @@
-"""Every deletion of backed-up data, each with the proof that it requires. The caller holds the destination's write
-lock.
+"""Removing expired and redundant data, each with the proof that it requires. The caller holds the write lock.
 
 Snapshots are deleted before their pieces, so an interrupted run leaves no snapshot that cannot be restored.
 """
@@ -38,11 +37,7 @@ class Pruner:
         """Objects that failed a check, for the next backup to upload again."""
 
     def _remove(self, names: Iterable[str]) -> None:
-        def remove(name: str) -> None:
-            self._locks.check_before_delete()
-            self._store.remove(name)
-
-        for _ in as_finished(remove, names):
+        for _ in as_finished(self._locks.remove_object, names):
             self.removed += 1
 
     def remove_snapshots(self, names: Iterable[str]) -> None:
@@ -97,12 +92,6 @@ class Pruner:
                 return len(first) == size and self._store.get(name) == first
         return False
 
-    def remove_deleted(self, recordings: RecordingBackup) -> None:
-        """Remove the chunks of sessions that their owner has deleted."""
-        self._remove(series.chunk(file) for series, file in recordings.of_deleted_sessions())
-        for series, file in recordings.of_deleted_sessions():
-            recordings.stored[series].discard(series.chunk_id(file))
-
     def retire(self, former: SnapshotSeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
         """Remove the backup under a former master key, whose readable snapshots the caller has proved to be covered.
 
@@ -130,6 +119,7 @@ class Pruner:
         self._remove(
             [*(vault_names(self._store, former.name) if with_vault else []), *self._store.names(former.rotated)]
         )
+        self._remove(former.objects(self._store, "deletions"))
         if unknown:
             self.warnings.append(
                 f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} "

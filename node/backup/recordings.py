@@ -8,7 +8,7 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
-from consensus.ids import Digest
+from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.backup.contents import PieceWriter, file_key
 from node.backup.destinations.digests import DigestTable
@@ -23,7 +23,7 @@ from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.records import HOLDS, Row
+from node.sessions.records import Row
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from node.store.reading import Reader
@@ -70,6 +70,7 @@ class RecordingBackup:
         reader: Reader | None,
         store: ObjectStore,
         stored: dict[SnapshotSeries, DigestTable],
+        deleted: set[SessionId],
     ) -> None:
         self._paths = paths
         self._journals = journals
@@ -78,7 +79,7 @@ class RecordingBackup:
         self._files = files
         self.stored = stored
         self._series, *self._former = stored
-        self._deleted = self._keys(DELETIONS) - self._keys(HOLDS)
+        self._deleted = deleted
         self._chunk_files = DigestTable()
         self._pending = list[bytes]()
         """Sessions with chunks to upload. Their rows are read again, so that no list of chunks is in memory."""
@@ -88,10 +89,8 @@ class RecordingBackup:
         self.only_there = 0
         """Chunks that the destination holds and this node has lost."""
         self.faults = FaultReport()
-
-    def _keys(self, table: str) -> set[bytes]:
-        rows = () if self._reader is None else self._reader.scan(table)
-        return {key[0] for key, _ in rows if isinstance(key[0], bytes)}
+        self.incomplete = set[bytes]()
+        """Sessions with a chunk that the destination does not hold."""
 
     def _chunks(self, sessions: Iterable[bytes] | None = None) -> Iterator[tuple[bytes, Chunk | None]]:
         """Yield the chunks of all or some sessions; None stands for a damaged record."""
@@ -105,10 +104,14 @@ class RecordingBackup:
                 except MalformedError:
                     yield key[0], None
 
-    def survey(self, sessions: Container[bytes], *, wanted: bool) -> None:
+    def survey(self, sessions: Container[bytes], *, wanted: bool, has_network: bool) -> None:
         """Compare the snapshot's chunks with the destination. With `wanted`, a lost chunk is a fault."""
+        fix = "`lucid-node scrub` looks for it in the other backups"
+        if has_network:
+            fix = "`lucid-node restore --all` fetches it from storage nodes"
         for session, chunk in self._chunks():
             if chunk is None:
+                self.incomplete.add(session)
                 self.faults.add(
                     f"a record of session {session.hex()} is damaged: `lucid-node verify SESSION` shows which"
                 )
@@ -119,6 +122,8 @@ class RecordingBackup:
             is_current = self._is_stored(self._series, chunk)
             is_there = is_current or any(self._is_stored(series, chunk) for series in self._former)
             is_here = (wanted or not is_current) and self._files.has(chunk.file)
+            if not is_there and not wanted:
+                self.incomplete.add(session)
             self.present += is_there
             self.only_there += wanted and is_there and not is_here
             if not is_current and (is_here or is_there):
@@ -126,17 +131,14 @@ class RecordingBackup:
                 if self._pending[-1:] != [session]:
                     self._pending.append(session)
             elif wanted and not is_there:
-                self._report_lost(
-                    session,
-                    chunk,
-                    "is missing from this node: `lucid-node restore --all` fetches it from storage nodes",
-                )
+                self._report_lost(session, chunk, f"is missing from this node: {fix}")
 
     def _is_stored(self, series: SnapshotSeries, chunk: Chunk) -> bool:
         return self.stored[series].get(series.chunk_id(chunk.file)) == chunk.size + OVERHEAD
 
     def _report_lost(self, session: bytes, chunk: Chunk, why: str) -> None:
         assert self._reader is not None
+        self.incomplete.add(session)
         if self._reader.get(DELETIONS, (session,)) is None:  # else it was deleted during this run
             self.faults.add(f"{chunk.name} of session {session.hex()} {why}")
 
@@ -167,7 +169,9 @@ class RecordingBackup:
             elif failure is not None:
                 self.stored[self._series].put(self._series.chunk_id(chunk.file), chunk.size + OVERHEAD)
                 self.present += is_new
-            if failure is not None:
+            if failure is None:
+                self.incomplete.add(session)
+            else:
                 yield chunk.size + OVERHEAD, not failure
 
     def _upload(self, item: tuple[bytes, Chunk]) -> tuple[bytes, Chunk, bool, str | None]:
@@ -231,6 +235,12 @@ class RecordingBackup:
     def is_current(self, chunk: Chunk) -> bool:
         """Return whether a chunk is backed up under the current master key."""
         return self._is_stored(self._series, chunk)
+
+
+def sessions_in(reader: Reader | None, table: str) -> set[SessionId]:
+    """Return the sessions that have a row in a table."""
+    rows = () if reader is None else reader.scan(table)
+    return {SessionId(key[0]) for key, _ in rows if isinstance(key[0], bytes)}
 
 
 def _read_intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:

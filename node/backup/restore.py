@@ -5,7 +5,6 @@ complete. Until then a marker file names the snapshot, and restoring into the sa
 """
 
 import os
-import shutil
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -20,35 +19,40 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
-from node.backup.contents import FILE, RECORD, path_from_key, rows_in
+from node.backup.contents import FILE, RECORD, path_from_key, split_record_key
+from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
-from node.backup.destinations.inventory import END, WITH_RECORDINGS, fetch_piece
+from node.backup.destinations.inventory import END, WITH_RECORDINGS
 from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.destinations.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
 from node.backup.destinations.vaults import OpenedSeries
-from node.backup.destinations.workers import ProgressCallback, as_finished, in_order
+from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.paths import BackupPaths
-from node.backup.recordings import FaultReport
+from node.backup.receipts import complete_sessions, write_receipt
+from node.backup.recordings import FaultReport, sessions_in
+from node.backup.restore_target import check_vault, prepare_target
 from node.console import format_count, format_time
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, reason
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.backup_receipts import BackupReceipt, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_export import era_keys
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.sessions.storage.tiers import chunks_of
 from node.store import Put
+from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import TieredChunks
 from node.store.reading import Reader, has_store, read_only
-from node.store.rows import decode
 from node.wallet.eras import write
 from node.wallet.vault import Secrets
 from pipeline import durable
+from pipeline.sealing.seal import RecordKey
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 from pipeline.stores import NoSpaceError
 
@@ -77,6 +81,8 @@ class BackupRestoreResult:
     """Chunks that the destination does not have: other nodes may have them."""
     faults: tuple[str, ...]
     """Chunks that are damaged at the destination, or missing although the snapshot should include them."""
+    warnings: tuple[str, ...] = ()
+    """The reasons why deleted sessions may have come back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +93,7 @@ class RestoredRecords:
     version: bytes
     """The content of the data directory's version file, which is written last."""
     with_recordings: bool
+    source: RestorableSnapshot
 
 
 class ChunkLocator:
@@ -95,12 +102,18 @@ class ChunkLocator:
     def __init__(self, backend: ObjectStore, secrets: Secrets) -> None:
         self._series = SnapshotSeries.all_of(secrets)
         self._table = cache(partial(list_chunks, store=backend))
+        self.damaged = set[Digest]()
+        """The chunks that a caller has failed to read."""
 
     def locate(self, file: Digest) -> Iterator[tuple[SnapshotSeries, int]]:
         """Yield each backup series (one per master key) that has this chunk, newest first, with its stored size."""
         for series in self._series:
             if (size := self._table(series).get(series.chunk_id(file))) is not None:
                 yield series, size
+
+    def is_intact(self, file: Digest, size: int) -> bool:
+        """Return whether a chunk of this size is stored whole and is not known to be damaged."""
+        return file not in self.damaged and any(stored == size + RecordKey.OVERHEAD for _, stored in self.locate(file))
 
     def size(self, file: Digest) -> int | None:
         """Return the size of a chunk's object, or None if no series has one."""
@@ -136,6 +149,10 @@ def restore_home(
         restored = restore(
             target, opened, store, snapshot.name, progress, chunks=request.chunks, all_here=request.all_here
         )
+    for warning in restored.warnings:
+        warn(warning)
+    if request.append_only and (receipt := load_receipt(target.backups, store.title)) is not None:
+        save_receipt(target.backups, replace(receipt, append_only=True))
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
     return choice, restored
@@ -179,22 +196,33 @@ def restore(
     UnavailableError, and ObjectChangedError if the snapshot is damaged.
     """
     try:
+        check_vault(home, opened)
+        imported = (
+            era_keys(home, opened.secrets.identity).secrets if home.version.exists() and home.eras.exists() else None
+        )
         records = restore_records(home, opened.secrets, backend, copy)
+        locator = ChunkLocator(backend, opened.secrets)
+        receipt = BackupReceipt(backend.title, records.copy.at, with_recordings=records.with_recordings)
         result = BackupRestoreResult(0, 0, 0, ())
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
                     result = _fetch_chunks(
-                        chunks_of(home), reader, opened.secrets, backend, records, progress, all_here=all_here
+                        chunks_of(home), reader, locator, backend, records, progress, all_here=all_here
                     )
                 result = replace(result, sessions=reader.count("sessions"))
+                present = frozenset(sessions_in(reader, "sessions") - sessions_in(reader, DELETIONS))
+                receipt = replace(receipt, complete=complete_sessions(reader, locator.is_intact), present=present)
+        write_receipt(BackupPaths.of(home), backend, receipt)
+        known = DestinationCache(BackupPaths.of(home), backend)
+        known.inherit(records.source.earlier)
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        DestinationCache(BackupPaths.of(home), backend).save_marker_id(
-            DestinationKey.of(opened.secrets).marker_id(backend) or os.urandom(16).hex()
-        )
+        known.save_marker_id(DestinationKey.of(opened.secrets).marker_id(backend) or os.urandom(16).hex())
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
         eras = era_keys(home, opened.secrets.identity).secrets
+        if imported is not None and imported.era > eras.era:
+            eras = imported
         write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
         durable.replace(home.vault, opened.vault)
         durable.replace(home.version, records.version, 0o644)
@@ -203,52 +231,41 @@ def restore(
         raise UnavailableError(str(error)) from error
     except OSError as error:
         raise UnavailableError(f"{error.filename or home.path} cannot be written: {reason(error)}") from error
-    return result
+    return replace(result, warnings=tuple(records.source.warnings))
 
 
 def restore_records(home: Home, secrets: Secrets, backend: ObjectStore, name: str) -> RestoredRecords:
     """Write a snapshot's records and small files into an empty directory. Raises as `restore` does, and OSError."""
-    series = next(series for series in SnapshotSeries.all_of(secrets) if name.startswith(f"{series.name}/"))
-    _prepare_directory(home, name)
-    copy = series.read(backend, name)
-    return RestoredRecords(copy, *_fill(home, series, backend, copy.pieces))
+    prepare_target(home, name)
+    try:
+        source = read_for_restore(backend, secrets, name)
+        if home.chunks.exists():  # from an earlier attempt
+            files = ChunkFiles(home.chunks)
+            for file in source.deleted_files:
+                files.delete(file)
+        return RestoredRecords(source.copy, *_fill(home, source.rows), source)
+    except (MalformedError, ValueError) as error:
+        raise UnavailableError(
+            f"this snapshot was written by a newer lucid-node ({error}): update this program"
+        ) from error
 
 
-def _prepare_directory(home: Home, copy: str) -> None:
-    """Prepare the target directory, which must be empty or hold a partial restore of this snapshot."""
-    # With a vault and a version file it is a data directory, and may have been used since the marker was left behind.
-    if home.restoring.exists() and not (home.vault.exists() and home.version.exists()):
-        if (begun := home.restoring.read_text()) != copy:
-            raise UsageError(
-                f"{home.path} holds a partial restore of another snapshot, {begun}: remove the directory, "
-                "or choose another one"
-            )
-    elif home.path.exists() and any(home.path.iterdir()):
-        raise UsageError(f"{home.path} is not empty: choose a new directory; nothing was changed")
-    home.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-    durable.replace(home.restoring, copy.encode())
-    shutil.rmtree(home.store, ignore_errors=True)
-    home.redo.unlink(missing_ok=True)
-
-
-def _fill(home: Home, series: SnapshotSeries, backend: ObjectStore, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
+def _fill(home: Home, contents: Iterable[tuple[bytes, bytes]]) -> tuple[bytes, bool]:
     """Write a snapshot's files and records. Return the layout version, and whether recordings were backed up."""
     version = b""
     with_recordings = False
 
     def rows() -> Iterator[Put]:
         nonlocal version, with_recordings
-        for piece in in_order(partial(fetch_piece, series, backend), map(series.object_of, pieces)):
-            for key, value in rows_in(piece):
-                if key.startswith(RECORD):
-                    table, *rest = decode(key[len(RECORD) :])
-                    yield Put(str(table), tuple(rest), value)
-                elif key.startswith(FILE) and (path := path_from_key(home.path, key)) != home.version:
-                    _write_small_file(home.path, path, value)
-                elif key.startswith(FILE):
-                    version = value
-                elif key == END:
-                    with_recordings = value == WITH_RECORDINGS
+        for key, value in contents:
+            if key.startswith(RECORD):
+                yield Put(*split_record_key(key), value)
+            elif key.startswith(FILE) and (path := path_from_key(home.path, key)) != home.version:
+                _write_small_file(home.path, path, value)
+            elif key.startswith(FILE):
+                version = value
+            elif key == END:
+                with_recordings = value == WITH_RECORDINGS
 
     async def commit() -> None:
         values = rows()
@@ -259,12 +276,7 @@ def _fill(home: Home, series: SnapshotSeries, backend: ObjectStore, pieces: Iter
                 await store.commit(batch)
                 batch = await trio.to_thread.run_sync(lambda: list(islice(values, BATCH)))
 
-    try:
-        trio.run(commit)
-    except (MalformedError, ValueError) as error:
-        raise UnavailableError(
-            f"this snapshot was written by a newer lucid-node ({error}): update this program"
-        ) from error
+    trio.run(commit)
     return version, with_recordings
 
 
@@ -292,7 +304,7 @@ def _sync_small_files(root: Path) -> None:
 def _fetch_chunks(
     files: TieredChunks,
     reader: Reader,
-    secrets: Secrets,
+    locator: ChunkLocator,
     backend: ObjectStore,
     records: RestoredRecords,
     progress: ProgressCallback,
@@ -300,7 +312,6 @@ def _fetch_chunks(
     all_here: bool,
 ) -> BackupRestoreResult:
     """Fetch the sealed chunks that are not stored locally yet."""
-    locator = ChunkLocator(backend, secrets)
     faults = FaultReport()
     idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
 
@@ -321,6 +332,7 @@ def _fetch_chunks(
                     fault = f"{title}: {error}"
         finally:
             idle.append(room)
+        locator.damaged.add(file)
         return 0, fault
 
     count = stored = absent = done = total = 0

@@ -9,8 +9,9 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from consensus.ids import Digest, Millis
+from consensus.ids import Digest, Millis, SessionId
 from node.backup.create import DAMAGED
+from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
 from node.backup.destinations.locks import DestinationLocks
@@ -21,8 +22,10 @@ from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupSource
+from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.recordings import FaultReport
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
+from node.console import format_count
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
@@ -86,8 +89,12 @@ class RestoreTest:
             catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._opened.secrets))
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
+                limit_receipt(paths.state, self._store.title, ())
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
+            for name in StoredTombstones(self._store, catalog.series).damaged:
+                self._report(ObjectChangedError(name, self._store.title), "a list of deletions")
+            restorable = frozenset[SessionId]()
             self._check_choice(catalog)
             scratch = Home(paths.state / "drill")
             shutil.rmtree(scratch.path, ignore_errors=True)
@@ -98,6 +105,7 @@ class RestoreTest:
                 if has_store(scratch.store):
                     with read_only(scratch.store) as copied:
                         made = self._compare(copied, records, whole=whole, progress=progress)
+                        restorable = complete_sessions(copied, self._locator.is_intact)
             except ObjectChangedError as error:
                 self._report(error, "the records")
             except NoSpaceError as error:
@@ -105,6 +113,7 @@ class RestoreTest:
             finally:
                 shutil.rmtree(scratch.path, ignore_errors=True)
                 known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
+            limit_receipt(paths.state, self._store.title, restorable)
             if not self._faults.count:
                 save_backup_status(paths.state, replace(load_backup_status(paths.state), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
@@ -146,6 +155,11 @@ class RestoreTest:
         tried = check_exported_keys(at, self._store.title, self._opened.secrets, self._held, kept, read, has)
         for fault in (*tried.faults, *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
+        if absent and not records.with_recordings and not self._source.sessions.network_file.exists():
+            self._faults.add(
+                f"{format_count(absent, 'chunk')} of recordings left out of this backup: "
+                "include them with --chunks, or with chunks = true under [backup]"
+            )
         opened = 0 if whole else tried.opened
         for data in as_finished(lambda chunk: self._read(*chunk), chunks_in(copied) if whole else ()):
             opened += data is not None
@@ -166,6 +180,7 @@ class RestoreTest:
             try:
                 return series.get(self._store, name)
             except (ObjectNotFoundError, ObjectChangedError) as error:
+                self._locator.damaged.add(file)
                 if is_reported:
                     self._report(
                         error

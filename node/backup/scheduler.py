@@ -1,11 +1,13 @@
-"""Daily and on-demand backups of a running node.
+"""Daily and on-demand backups of a running node, and the removal of deleted sessions from them.
 
 Each runs in a child process, because encryption occupies a core for a while and a server may hang. The child reads the
 keys from the pipe FD, as an unencrypted vault:
 
-    python -P -m node.backup.scheduler HOME FD backup|drill
+    python -P -m node.backup.scheduler HOME FD backup|drill|erase
 """
 
+import json
+import math
 import os
 import sys
 from collections.abc import Callable
@@ -19,6 +21,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
+from node.backup.calls import ErasureRow
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
@@ -36,6 +39,10 @@ POLL_S: Final = 600.0
 STDERR: Final = 2
 RETRY_MS: Final = 3_600_000
 """The delay before retrying a failed backup."""
+DELETIONS_POLL_S: Final = 3.0
+ERASE_RETRY_S: Final = 30.0
+"""The first delay before retrying an erasure. It doubles up to `RETRY_MS`."""
+ERASE: Final = "erase"
 
 
 class BackupJob(StrEnum):
@@ -67,6 +74,7 @@ class BackupScheduler:
         self._now = now
         self._wanted = list[BackupJob]()
         self._woken = trio.Event()
+        self._running = trio.Lock()
         self.doing: BackupJob | None = None
 
     def request(self, work: BackupJob) -> None:
@@ -95,7 +103,39 @@ class BackupScheduler:
             with trio.move_on_after(POLL_S):
                 await self._woken.wait()
 
-    async def _run_job(self, work: BackupJob) -> None:
+    async def erase_deleted(self, count_deletions: Callable[[], int]) -> None:
+        """Apply each deletion to the backups, whoever made it, until cancelled."""
+        applied = 0
+        retry_at = math.inf
+        delay = ERASE_RETRY_S
+        while True:
+            await trio.sleep(DELETIONS_POLL_S)
+            if (count := count_deletions()) == applied and trio.current_time() < retry_at:
+                continue
+            delay = min(2 * delay, RETRY_MS / 1000) if count == applied else ERASE_RETRY_S
+            applied = count
+            try:
+                async with self._running:
+                    _, is_final = await self.erase()
+            except UnavailableError as error:
+                self._log.warning("backup.destination", reason=str(error))
+                is_final = False
+            retry_at = math.inf if is_final else trio.current_time() + delay
+
+    async def erase(self) -> tuple[list[ErasureRow], bool]:
+        """Apply the deletions now. Return what remains, and whether a retry is pointless. Raises UnavailableError."""
+        if not self._paths.state.exists():  # this node has never made a backup
+            return [], True
+        status, output = await self._run_child(ERASE)
+        if status != 0:
+            why = output.strip() or f"the backup process exited with status {status}"
+            raise UnavailableError(f"deleted sessions were not removed from the backups: {why}")
+        result = json.loads(output)
+        for warning in result["warnings"]:
+            self._log.warning("backup.destination", reason=warning)
+        return result["erasures"], result["is_final"]
+
+    async def _run_child(self, work: str) -> tuple[int, str]:
         readable, writable = os.pipe()
         try:
             with open(writable, "wb") as pipe:
@@ -105,10 +145,15 @@ class BackupScheduler:
                 async with child(command, pass_fds=(readable,), stdout=output.fileno(), stderr=STDERR) as running:
                     status = await running.wait()
                 output.seek(0)
-                for warning in output:
-                    self._log.warning("backup.destination", reason=warning.strip())
+                return status, output.read()
         finally:
             os.close(readable)
+
+    async def _run_job(self, work: BackupJob) -> None:
+        async with self._running:
+            status, output = await self._run_child(work)
+        for warning in output.splitlines():
+            self._log.warning("backup.destination", reason=warning)
         account = load_backup_status(self._paths.state)
         if status == 0 and work is BackupJob.BACKUP and account.trouble:
             self._log.warning("backup.incomplete", place=account.place, reason=account.trouble)
@@ -121,13 +166,16 @@ class BackupScheduler:
 
 
 def main(folder: str, fd: str, work: str) -> int:
-    """Run one backup or restore test with the configured settings, and return the exit code."""
-    from node.backup.create import back_up_and_record  # only the child process needs it
+    """Run one backup, restore test or erasure with the configured settings, and return the exit code."""
+    from node.backup.create import back_up_and_record  # only the child process needs these
+    from node.backup.known_destinations import remember_destination
 
     forbid_leaks()
     with open(int(fd), "rb") as pipe:
         secrets = open_vault(pipe.read(), None)
     home = Home(Path(folder))
+    if work == ERASE:
+        return _erase(home, secrets)
     config = home.config()
     source = BackupSource.of(home)
     before = load_backup_status(home.backups)
@@ -136,8 +184,9 @@ def main(folder: str, fd: str, work: str) -> int:
     try:
         with closing(store_at(config.backup_to, config.backup_keys_file, socks, **s3)) as store:
             if work == BackupJob.BACKUP:
+                remember_destination(home.backups, store.title, config)
                 made = back_up_and_record(
-                    source, secrets, store, options_from_config(config), lambda _done, _total: None
+                    source, secrets, store, options_from_config(home, config), lambda _done, _total: None
                 )
                 warnings = (*made.warnings, *warnings_of(store))
                 sys.stdout.writelines(f"{warning}\n" for warning in warnings)  # the daemon logs them
@@ -148,6 +197,24 @@ def main(folder: str, fd: str, work: str) -> int:
         if load_backup_status(home.backups) == before:
             save_backup_status(home.backups, replace(before, tried=wall_ms(), trouble=str(error)[:2000]))
         return 1
+    return 0
+
+
+def _erase(home: Home, secrets: Secrets) -> int:
+    """Apply the deletions, and print the result as JSON, or else the error."""
+    from node.backup.erasure import erase_from_backups
+
+    try:
+        results = erase_from_backups(home, secrets)
+    except CommandError as error:
+        sys.stdout.write(str(error))
+        return 1
+    report = {
+        "erasures": [result.row() for result in results],
+        "warnings": [result.message for result in results if result.remaining],
+        "is_final": not any(result.is_temporary for result in results),
+    }
+    json.dump(report, sys.stdout)
     return 0
 
 

@@ -45,6 +45,7 @@ from node.network_spec.network_file import NetworkTerms, newer, period_start, st
 from node.overlay.machine import Received
 from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
@@ -212,14 +213,16 @@ class _RestartLoop:
         """Run backups, offloading and indexing beside a daemon, and cancel its nursery once it must be replaced."""
         self._on_up(daemon)
         tasks = SupervisedTasks(nursery, self._supervision)
-        self._start_backups(daemon.control, now, tasks)
+        self._start_backups(daemon.control, daemon.opened, now, tasks)
         self._start_offloading(daemon.opened, tasks)
         self._search.start(tasks)
         await self._renewed.wait()
         await trio.sleep(ANSWER_S)
         nursery.cancel_scope.cancel()
 
-    def _start_backups(self, control: ControlServer, now: Callable[[], Millis], tasks: SupervisedTasks) -> None:
+    def _start_backups(
+        self, control: ControlServer, opened: OpenHome, now: Callable[[], Millis], tasks: SupervisedTasks
+    ) -> None:
         daily = BackupScheduler(
             BackupPaths.of(self._home),
             self._secrets,
@@ -229,6 +232,7 @@ class _RestartLoop:
         )
         BackupApi(daily).register(control)
         tasks.keep("backup", daily.run)
+        tasks.keep("erasure", partial(daily.erase_deleted, partial(opened.store.count, DELETIONS)))
 
     def _start_offloading(self, opened: OpenHome, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:

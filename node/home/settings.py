@@ -314,7 +314,12 @@ class Config:
         _ADDRESSING,
     )
     backup_chunks: bool = _setting(
-        "backup.chunks", default=False, description="Back up the recordings, not only their records."
+        "backup.chunks",
+        default=True,
+        description=(
+            "Back up the recordings, not only their records. If this is not set, a node in a network "
+            "includes them only at a destination that already receives them."
+        ),
     )
     backup_chain: bool = _setting(
         "backup.chain",

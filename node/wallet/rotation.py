@@ -33,7 +33,7 @@ def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secret
 
 def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
     """Add the keys of an export of the same node to its vault. No key is removed. Raises the errors of `rotate`."""
-    return _rewrite(file, phrase, phrase, lambda held: _merge(held, exported))
+    return _rewrite(file, phrase, phrase, lambda held: merge_secrets(held, exported))
 
 
 def change_passphrase(file: Path, phrase: bytes | None, new_phrase: bytes) -> Secrets:
@@ -53,7 +53,8 @@ def _with_new_master(old: Secrets) -> Secrets:
     return replace(old, masters=(*old.masters, os.urandom(32)))
 
 
-def _merge(held: Secrets, exported: Secrets) -> Secrets:
+def merge_secrets(held: Secrets, exported: Secrets) -> Secrets:
+    """Return all keys of two vaults of one node. Raises UsageError if they conflict."""
     if exported.identity_seed != held.identity_seed:
         raise UsageError("this export has the keys of another node: import it into a new data directory with --home")
     if any(ours != theirs for ours, theirs in zip(held.masters, exported.masters, strict=False)):

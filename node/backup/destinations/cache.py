@@ -2,6 +2,9 @@
 
     destinations                          the marker ID at each location that this node has used
     written-‹machine›                     the names of the snapshots that this node wrote on this machine
+    written-restored                      the snapshots up to the one from which this node was restored
+    access                                the options with which each location was last opened
+    copies/‹dest›/objects-‹name›          a cached list of deletions, sealed
     copies/‹dest›/‹series›-copies-‹time›  a cached snapshot
     copies/‹dest›/‹note›.json             results that the next run builds on
     copies/‹dest›/chunks                  the cached listing of a large bucket (node/backup/destinations/listing)
@@ -14,19 +17,21 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
-from node.backup.destinations.repository import HomeCopy, SnapshotSeries
+from node.backup.destinations.inventory import fetch_piece
+from node.backup.destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.backup.paths import BackupPaths
 from node.objectstore.backends import ObjectStore
 from pipeline import durable
+from pipeline.sealing.seal import ChunkAuthenticationError
 
 COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
@@ -42,21 +47,21 @@ class DestinationCache:
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
         self._written = paths.state / f"written-{writer}"
+        self._is_trusted = True
+        self._has_failed = False
 
     def marker_id(self) -> str | None:
         """Return the ID of the marker object, which identifies a destination, that was last seen at this location."""
-        return self._marker_ids().get(_location(self._store.title))
+        return self._marker_ids().get(location_of(self._store.title))
 
     def save_marker_id(self, marker_id: str) -> None:
         """Remember the ID that identifies the destination at this location."""
         if self.marker_id() != marker_id:
-            ids = self._marker_ids() | {_location(self._store.title): marker_id}
+            ids = self._marker_ids() | {location_of(self._store.title): marker_id}
             _write(self._destinations, json.dumps(ids).encode())
 
     def _marker_ids(self) -> dict[str, str]:
-        with suppress(ValueError, TypeError):
-            return dict[str, str](json.loads(_contents(self._destinations)))
-        return {}
+        return _read_table(self._destinations)
 
     def written_snapshots(self) -> set[str]:
         """Return the names of the snapshots that this machine wrote, at any destination."""
@@ -67,6 +72,34 @@ class DestinationCache:
         with suppress(OSError), self._written.open("a") as file:
             file.writelines(f"\n{name}" for name in names)
 
+    def inherit(self, names: Iterable[str]) -> None:
+        """Remember the snapshots that precede a restore of this data directory."""
+        _write(self._written.with_name("written-restored"), "\n".join(names).encode())
+
+    def lineage(self) -> set[str]:
+        """Return the snapshots of this data directory, also from before it was moved, copied or restored."""
+        files = self._written.parent.glob("written-*")
+        return {name for file in files for name in _contents(file).decode(errors="replace").split()}
+
+    def distrust_snapshots(self) -> None:
+        """Fetch the snapshots again, because they may have been rewritten."""
+        self._is_trusted = False
+
+    def trust_snapshots(self, tombstones: Iterable[str]) -> None:
+        """Record that the cached snapshots are valid for as long as the destination has these lists of deletions."""
+        if not self._has_failed:
+            self.save_note("tombstones", tombstones)
+
+    def read_immutable(self, series: SnapshotSeries, name: str) -> bytes:
+        """Return an object that never changes, and fetch it only once. Raises ObjectChangedError, UnavailableError."""
+        file = self._folder / f"objects-{name.rpartition('/')[2]}"
+        with suppress(ChunkAuthenticationError):
+            if len(sealed := _contents(file)) >= OVERHEAD:
+                return series.key.open(sealed, name.encode())
+        content = fetch_piece(series, self._store, name)
+        _write(file, series.key.seal(content, name.encode()))
+        return content
+
     def cached_snapshots(self) -> set[str]:
         """Return the names of the snapshots that were at the destination after the last run."""
         return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
@@ -74,14 +107,15 @@ class DestinationCache:
     def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
         with suppress(OSError, MalformedError):
-            return unpack(HomeCopy, self._file(name).read_bytes())
+            if self._is_trusted:
+                return unpack(HomeCopy, self._file(name).read_bytes())
         snapshot = series.read(self._store, name)
         self.save_snapshot(name, snapshot)
         return snapshot
 
     def save_snapshot(self, name: str, copy: HomeCopy) -> None:
         """Cache a snapshot."""
-        _write(self._file(name), pack(copy))
+        self._has_failed |= not _write(self._file(name), pack(copy))
 
     def forget_others(self, names: Collection[str]) -> None:
         """Drop all other snapshots from the cache."""
@@ -132,11 +166,34 @@ def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
 
 
+def used_locations(directory: Path) -> list[str]:
+    """Return the locations at which this node has stored or restored a backup."""
+    return list(_read_table(directory / "destinations"))
+
+
+def read_access(directory: Path, title: str) -> dict[str, Any]:
+    """Return the settings with which a location was last opened."""
+    return dict(_read_table(directory / "access").get(location_of(title), {}))
+
+
+def save_access(directory: Path, title: str, access: Mapping[str, object]) -> None:
+    """Remember the settings with which a location was opened."""
+    if read_access(directory, title) != access:
+        file = directory / "access"
+        _write(file, json.dumps(_read_table(file) | {location_of(title): access}).encode())
+
+
+def _read_table(file: Path) -> dict[str, Any]:
+    with suppress(ValueError, TypeError):
+        return dict[str, Any](json.loads(_contents(file)))
+    return {}
+
+
 def _folder(directory: Path, title: str) -> Path:
     return directory / "copies" / blake3(os.fsencode(title)).hexdigest(length=8)
 
 
-def _location(title: str) -> str:
+def location_of(title: str) -> str:
     """Normalise a path or URL, so that equivalent forms compare equal."""
     if url := re.fullmatch(r"(?i)(https?://[^/]*)(.*)", title):
         return url[1].lower() + url[2].rstrip("/")
@@ -150,7 +207,9 @@ def _contents(file: Path) -> bytes:
         return b""
 
 
-def _write(file: Path, data: bytes) -> None:
+def _write(file: Path, data: bytes) -> bool:
     with suppress(OSError):
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         durable.replace(file, data)
+        return True
+    return False

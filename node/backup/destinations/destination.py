@@ -8,9 +8,11 @@ from typing import Final
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.backup.last_run import load_backup_status
+from node.backup.receipts import limit_receipt
 from node.exits import UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.backup_receipts import remove_receipt
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 
@@ -73,6 +75,7 @@ def identify(
     else:
         expects_backups = bool(cached) and not is_replaced
     if expects_backups and not any(series.list_snapshots(store) for series in SnapshotSeries.all_of(secrets)):
+        limit_receipt(status_directory, store.title, ())
         if not init:
             raise UnavailableError(
                 f"{store.title} has none of the snapshots that this node stored there, so nothing was written: mount "
@@ -87,6 +90,7 @@ def identify(
         key.put(store, key.marker, bytes.fromhex(marker))
     warnings = []
     if is_replaced:
+        remove_receipt(status_directory, store.title)
         known.clear()
         warnings.append(f"{store.title} holds a different backup of this node than last time, such as a second disk")
     known.save_marker_id(marker)

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
+from consensus.ids import SessionId
 from node.backup.contents import RECORD, PieceWriter, rows_in
 from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.objectstore.backends import ObjectStore
@@ -41,6 +42,15 @@ class SessionInventory:
             session, manifest = entry
             self.sessions[session] = manifest or self.sessions.get(session, b"")
 
+    def merge(self, other: "SessionInventory") -> None:
+        """Add the sessions of another inventory."""
+        for session, manifest in other.sessions.items():
+            self.sessions[session] = manifest or self.sessions.get(session, b"")
+
+    def closed(self) -> frozenset[SessionId]:
+        """Return the sessions that have a manifest."""
+        return frozenset(SessionId(session) for session, manifest in self.sessions.items() if manifest)
+
     def write(self, pieces: PieceWriter, *, with_recordings: bool) -> None:
         """Write the inventory's rows."""
         for session in sorted(self.sessions):
@@ -57,6 +67,11 @@ class SessionInventory:
                     yield session
 
 
+def manifest_digest(manifest: bytes) -> bytes:
+    """Return the value by which an inventory identifies a signed manifest."""
+    return blake3(manifest).digest(8)
+
+
 def _entry(key: bytes, value: bytes) -> tuple[bytes, bytes] | None:
     if key.startswith(ENTRY):
         return key[len(ENTRY) :], value
@@ -68,7 +83,7 @@ def _entry(key: bytes, value: bytes) -> tuple[bytes, bytes] | None:
         raise MalformedError("a session's row has no valid key") from error
     if not isinstance(session, bytes):
         raise MalformedError("a session's row has no valid key")
-    return session, blake3(value).digest(8) if key.startswith(_MANIFESTS) else b""
+    return session, manifest_digest(value) if key.startswith(_MANIFESTS) else b""
 
 
 def _ends_inventory(piece: bytes) -> bool:
@@ -99,7 +114,7 @@ class Coverage:
     ) -> None:
         """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
         self._store = store
-        self._inventory = inventory
+        self.inventory = inventory
         self._results = {
             series.object_of(piece): _PieceResult(True, number == end) for number, piece in enumerate(copy.pieces, 1)
         }
@@ -144,7 +159,7 @@ class Coverage:
     def _result(self, series: SnapshotSeries, name: str) -> _PieceResult:
         if name not in self._results:
             piece = fetch_piece(series, self._store, name)
-            lacking = set(self._inventory.missing_sessions(piece))
+            lacking = set(self.inventory.missing_sessions(piece))
             self._lacking |= lacking
             self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
         return self._results[name]

@@ -131,6 +131,11 @@ class DestinationLocks:
             if self._has_readers:
                 raise LockedError("a restore or a restore test is reading the backup")
 
+    def remove_object(self, name: str) -> None:
+        """Remove backed-up data. Raises DeleteRefusedError, and the errors of `check_before_delete`."""
+        self.check_before_delete()
+        self._store.remove(name)
+
     def unlock(self, *, everything: bool) -> tuple[int, list[str]]:
         """Remove the stale locks, or all. Return how many were removed, and a description of each that stays."""
         removed = 0

@@ -29,7 +29,9 @@ _SALT: Final = b"lucid/backup"
 OVERHEAD: Final = RecordKey.OVERHEAD
 READ_ATTEMPTS: Final = 3
 """An object counts as damaged only after this many bad reads, since a proxy or a cable can garble one."""
-_OBJECT: Final = re.compile(r"[0-9a-f]{32}/(?:copies/[0-9a-f]{16}|(?:pieces|chunks)/([0-9a-f]{2})/\1[0-9a-f]{62})")
+_OBJECT: Final = re.compile(
+    r"[0-9a-f]{32}/(?:copies/[0-9a-f]{16}|(?:pieces|chunks|deletions)/([0-9a-f]{2})/\1[0-9a-f]{62})"
+)
 _Plain = TypeVar("_Plain")
 
 
@@ -107,7 +109,7 @@ class SnapshotSeries:
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
     def objects(self, store: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are omitted, so they are kept."""
+        """List the objects of one kind, such as `chunks`, with their sizes. Foreign files are omitted, and so kept."""
         names = store.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in names.items() if _OBJECT.fullmatch(name)}
 

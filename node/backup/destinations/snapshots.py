@@ -170,7 +170,5 @@ def _lost_with_damaged(catalog: SnapshotCatalog, coverage: Coverage) -> list[str
         for piece in sorted(catalog.unreferenced(series, series.objects(catalog.store, "pieces"))):
             with suppress(ObjectChangedError):
                 if not coverage.covers_piece(series, piece):
-                    return [
-                        "a damaged snapshot had more sessions: `lucid-node restore --all` asks the network for them"
-                    ]
+                    return ["a damaged snapshot had more sessions, which this backup cannot restore"]
     return []

@@ -33,6 +33,8 @@ class OpenedSeries:
     secrets: Secrets
     vault: bytes
     """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
+    replaces: bytes | None = None
+    """The vault file that is in the directory already, all of whose keys are among `secrets`."""
 
 
 def vault_names(store: ObjectStore, prefix: str = "") -> list[str]:

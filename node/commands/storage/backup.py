@@ -1,6 +1,7 @@
 """The `backup` commands: create, list, restore, check and remove snapshots."""
 
 import argparse
+import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
@@ -14,7 +15,9 @@ from node.backup.destinations.connection import destination_warnings, open_desti
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.destinations.vaults import OpenedSeries, open_series, vault_names
+from node.backup.erasure import erasing_afterwards
 from node.backup.forget import forget, unlock_destination
+from node.backup.known_destinations import remember_destination
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
@@ -24,7 +27,7 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import ObjectStore
-from node.wallet.passphrases import unlock
+from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 
 # The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
@@ -74,12 +77,20 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
 def backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
-    options = replace(options_from_config(_settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init)
+    options = replace(
+        options_from_config(home, _settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init
+    )
     secrets = unlock(home, args.passphrase_file)
-    made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
+    remember_destination(home.backups, store.title, _settings(args, home))
+    with erasing_afterwards(home, secrets, console.warn):
+        made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
     sessions = format_count(made.copy.sessions, "session is", "sessions are")
     if made.faults:
         console.say(f"INCOMPLETE: {sessions} in the new snapshot at {store.title}, but the items below are missing.")
+    elif made.left_out and not home.network.exists():
+        console.say(
+            f"Only the records of {format_count(made.copy.sessions, 'session')} are backed up at {store.title}."
+        )
     else:
         console.say(f"{sessions} backed up at {store.title}; {size(made.sent)} were sent.")
     if made.left_out:
@@ -128,6 +139,7 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
 def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
     from node.backup.restore import RestoreRequest, restore_home
+    from node.backup.restore_target import check_target, open_with_own_keys
 
     target = Home(Path(args.folder).absolute())
     request = RestoreRequest(
@@ -137,8 +149,18 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         all_here=args.all_here,
         append_only=_settings(args, home).backup_append_only,
     )
-    opened = _open_backup(args, store)
+    config = _settings(args, home)
+    if os.path.exists(target.vault):
+        check_target(target)
+        option = args.vault_passphrase_file or args.passphrase_file
+        phrase = passphrase_of(
+            vault_bytes(target), option, str(target.vault), target.tpm, flag="--vault-passphrase-file"
+        )
+        opened = open_with_own_keys(target, phrase, store, partial(_open_backup, args, store, None), console.warn)
+    else:
+        opened = _open_backup(args, store)
     choice, came = restore_home(target, opened, store, request, console.warn, _progress(console, "fetched"))
+    remember_destination(target.backups, store.title, config)
     name, at = choice.snapshot.name, choice.snapshot.copy.at
     console.say(
         f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
@@ -167,11 +189,12 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
     trial = RestoreTest(
         BackupSource.of(home), held, series, store, append_only=_settings(args, home).backup_append_only
     )
-    drill = trial.run(whole=args.all, progress=_progress(console, "fetched"))
+    with erasing_afterwards(home, held, console.warn):
+        drill = trial.run(whole=args.all, progress=_progress(console, "fetched"))
     if drill.faults:
         console.say(
             f"NOT SAFE: {store.title} would not restore everything. "
-            "The next backup uploads the data that this node still has."
+            "The next complete backup uploads the data that this node still has."
         )
         for fault in drill.faults:
             console.say(f"  {fault}")
@@ -199,9 +222,9 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, sto
         )
     home.check()
     before = None if args.before is None else Millis(args.before)
-    result = forget(
-        BackupPaths.of(home), unlock(home, args.passphrase_file), store, before, args.snapshot, force=args.force
-    )
+    secrets = unlock(home, args.passphrase_file)
+    with erasing_afterwards(home, secrets, console.warn):
+        result = forget(BackupPaths.of(home), secrets, store, before, args.snapshot, force=args.force)
     console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {store.title}.")
     for reason in result.kept:
         console.warn(reason)
@@ -225,13 +248,15 @@ def remove_locks(args: argparse.Namespace, home: Home, console: Console, store: 
     return NO if staying else DONE
 
 
-def _open_backup(args: argparse.Namespace, store: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
+def _open_backup(
+    args: argparse.Namespace, store: ObjectStore, held: Secrets | None = None, wanted: str = ""
+) -> OpenedSeries:
     """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
     from node.sessions.keys.key_export import read_export
 
     exported = None if args.keys is None else (args.keys, read_export(args.keys))
     if held is None:
-        wanted = args.of
+        wanted = args.of or wanted
     else:
         ours = SnapshotSeries.of(held)
         if exported is None and not vault_names(store, ours.name):
@@ -324,10 +349,16 @@ def define_backup(parser: CommandParser) -> None:
         logged(backup, action=lambda args: "backup" if args.init else None),
         "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
         "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
-        examples=["lucid-node backup --to /media/disk/lucid --chunks"],
+        examples=["lucid-node backup --to /media/disk/lucid"],
     )
     _add_destination(parser, "--to")
-    parser.add_argument("--chunks", action="store_true", help="include the recordings, not only their records")
+    parser.add_argument(
+        "--chunks",
+        action=argparse.BooleanOptionalAction,
+        help="include the recordings, not only their records (default: backup.chunks; if that is not set, they are "
+        "included without a network, and at a destination that already receives them)",
+    )
+    parser.keep_abbreviations("--no-append-only")
     parser.add_argument(
         "--chain", action="store_true", help="include the network's chain, which the other nodes also have"
     )
@@ -357,7 +388,14 @@ def _define_restore(parser: CommandParser) -> None:
         "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
         examples=["lucid-node backup restore restored --from /media/disk/lucid"],
     )
-    parser.add_argument("folder", metavar="DIR", help="the data directory to create")
+    parser.add_argument(
+        "folder", metavar="DIR", help="the data directory to create, or one that has only the same keys"
+    )
+    parser.add_argument(
+        "--vault-passphrase-file",
+        metavar="FILE",
+        help="a file with the passphrase of the keys in DIR, if it differs from that of the backup",
+    )
     _add_source(parser)
     _add_node(parser)
     snapshot = parser.add_mutually_exclusive_group()

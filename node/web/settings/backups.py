@@ -1,7 +1,6 @@
 """The page that sets up backups: it tests a destination, saves it and starts the first backup."""
 
 import json
-import os
 import re
 from collections.abc import Mapping
 from contextlib import suppress
@@ -19,8 +18,10 @@ from node.backup.destinations.connection import (
     open_destination,
     probe_destination,
 )
+from node.backup.options import effective_config
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.home import disks
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, parse_setting
@@ -41,11 +42,9 @@ TEMPLATE: Final = "settings_backups.html"
 
 def _page_values(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     file = file_values(home)
-    config = home.config()
+    config = effective_config(home)
     is_directory = config.backup_to.startswith("/")
-    is_same_disk = False
-    with suppress(OSError):  # the disk is not connected
-        is_same_disk = is_directory and os.stat(config.backup_to).st_dev == home.path.stat().st_dev
+    is_same_disk = is_directory and disks.is_same_disk(Path(config.backup_to), home.path)
     saved = {
         "kind": "directory" if is_directory or not config.backup_to else "bucket",
         "to": config.backup_to,

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from node.backup.options import effective_config
 from node.exits import UsageError, reason
 from node.home.data_directory import Home
 from node.home.settings import AUTO, SECTIONS, SETTINGS
@@ -29,7 +30,7 @@ def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, o
     """Return the settings that a section's form changes. Raises one UsageError that lists every invalid field."""
     if section not in SECTIONS:
         raise UsageError(f"the section must be one of {', '.join(SECTIONS)}")
-    config = home.config()
+    config = effective_config(home)
     changes = dict[str, object]()
     errors = list[str]()
     for key in SECTIONS[section].values():

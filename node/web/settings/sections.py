@@ -6,6 +6,7 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.backup.options import effective_config
 from node.exits import CommandError
 from node.home.data_directory import Home, notify_socket
 from node.home.settings import READ_AT_EACH_USE, SECTIONS, SETTINGS, Config, TextFormat
@@ -34,7 +35,7 @@ def file_values(home: Home) -> dict[str, object]:
 def section_forms(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the fields of every section. A refused form keeps its values, unless the file has changed. Blocks."""
     values = file_values(home)
-    config = home.config()
+    config = effective_config(home)
     kept = sent.get("section") if sent.get("version") == values["version"] else None
     sections = {
         section: [_field(key, config, sent if section == kept else None) for key in keys.values()]

@@ -1,0 +1,1 @@
+"""Deleted sessions at a destination: the list of them, and their removal from snapshots."""

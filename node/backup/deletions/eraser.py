@@ -1,0 +1,231 @@
+"""Removing deleted sessions from one destination. The caller holds its write lock.
+
+    store the tombstones → remove the chunks → upload new pieces → replace each snapshot → remove the old pieces
+
+From the first step on, a restore applies the deletions. Every snapshot is complete at every moment and keeps its ID,
+and the next run finishes an interrupted one.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+
+from blake3 import blake3
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, SessionId
+from consensus.records import pack, unpack
+from node.backup.deletions.rewriting import SnapshotRewriter
+from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_tombstones, with_records
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.digests import DigestTable
+from node.backup.destinations.inventory import fetch_piece, manifest_digest
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup.destinations.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
+from node.backup.destinations.workers import as_finished
+from node.backup.recordings import sessions_in
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.records import HOLDS, Row
+from node.store.reading import Reader
+from node.wallet.vault import Secrets
+from pipeline.proofs.deletion import read_deletion
+
+
+class DestinationEraser:
+    """One application of all deletions that this node or the destination knows of: `announce`, then `erase`.
+
+    The methods raise DeleteRefusedError, LockedError, LockLostError, ObjectChangedError and UnavailableError.
+    """
+
+    def __init__(
+        self,
+        store: ObjectStore,
+        secrets: Secrets,
+        reader: Reader | None,
+        known: DestinationCache,
+        locks: DestinationLocks,
+    ) -> None:
+        self._store = store
+        self._reader = reader
+        self._known = known
+        self._locks = locks
+        series = SnapshotSeries.all_of(secrets)
+        self.stored = StoredTombstones(store, series, known)
+        self.catalog = SnapshotCatalog(store, series, known)
+        known.forget_others(self.catalog.readable)
+        known.trust_snapshots(self.stored.names)
+        self._rewriter = SnapshotRewriter(store, secrets, {})
+        self._unchecked = list[StoredSnapshot]()
+        self._announced = set[SnapshotSeries]()
+        self._uploaded = set[str]()
+        self._fresh = ""
+        self._state = ""
+        self.held = set[SessionId]()
+        """Deleted sessions that stay, because another machine has them on legal hold."""
+        self.erased = frozenset[SessionId]()
+        """The sessions of which nothing but the signed records is left."""
+        self.obstacle = ""
+        """The `backup forget` option that removes the data that could not be rewritten, if there is any."""
+        self.removed = 0
+
+    def deleted(self) -> set[SessionId]:
+        """Return the sessions that were deleted here or on another machine, and that this node has no hold on."""
+        deleted = sessions_in(self._reader, DELETIONS) | self.stored.tombstones.keys()
+        return deleted - sessions_in(self._reader, HOLDS)
+
+    def announce(self, *, append_only: bool, fresh: str = "") -> None:
+        """Store the tombstones that the destination lacks. `fresh` names a snapshot that has just been written."""
+        deleted = self.deleted()
+        if not deleted:
+            return
+        self._fresh = fresh
+        self._state = blake3(b"".join(sorted(deleted))).hexdigest()
+        local = {} if self._reader is None else local_tombstones(self._reader)
+        tombstones = self._rewriter.tombstones
+        tombstones.update({session: self.stored.tombstones.get(session) or local[session] for session in deleted})
+        checked = self._checked()
+        self._unchecked = [snapshot for name, snapshot in self.catalog.readable.items() if name not in checked]
+        if append_only:
+            self._unchecked = self._unchecked[-COMPARED_MAX:] if deleted - self.stored.tombstones.keys() else []
+        self._survey(local)
+        for generation, series in enumerate(reversed(self.catalog.series)):
+            missing = [
+                (session, tombstone)
+                for session, tombstone in sorted(tombstones.items())
+                if tombstone.generation <= generation and not self.stored.has(series, session)
+            ]
+            if missing and self.catalog.names(series):
+                self.stored.add(series, missing)
+                self._announced.add(series)
+
+    def _checked(self) -> set[str]:
+        """Return the snapshots that are known to hold nothing of the deleted sessions."""
+        note = self._known.read_note("erased")
+        checked = set(note[1:] if note[:1] == [self._state] else ())
+        # Once a new snapshot has needed no change, the data directory has nothing left of these sessions.
+        return checked | {self._fresh} if self._known.read_note("settled") == [self._state] else checked
+
+    def _survey(self, local: Mapping[SessionId, Tombstone]) -> None:
+        """Complete the tombstones of the sessions that a snapshot has unfinished, and drop those that are on hold."""
+        tombstones = self._rewriter.tombstones
+        lineage = self._known.lineage()
+        for snapshot in self._unchecked:
+            found = self._rewriter.survey(snapshot)
+            for session in found.unfinished & local.keys():
+                tombstone = tombstones[session]
+                if self._reader and not tombstone.records and tombstone.manifest == local[session].manifest:
+                    tombstones[session] = with_records(tombstone, session, self._reader)
+            if snapshot.name not in lineage:  # a hold in any other snapshot was released here
+                self.held -= found.opened
+                self.held |= {
+                    session
+                    for session in found.held
+                    if session not in self.stored.tombstones or is_after_deletion(snapshot, tombstones[session])
+                }
+        for session in self.held:
+            del tombstones[session]
+
+    def erase(self, chunks: Mapping[SnapshotSeries, DigestTable]) -> None:
+        """Remove the deleted sessions' chunks, also from the listings in `chunks`, and rewrite the snapshots."""
+        if not self._rewriter.tombstones:
+            return
+        self._locks.confirm()
+        self._remove_chunks(chunks)
+        released = set[str]()
+        is_settled = False
+        for snapshot in self._unchecked:
+            if snapshot.name not in self.catalog.readable:  # it has expired
+                continue
+            if self._replace(snapshot):
+                released |= snapshot.pieces()
+            else:
+                is_settled |= snapshot.name == self._fresh
+        self._known.trust_snapshots(self.stored.names)
+        for series in chunks if self._unchecked else ():
+            self._sweep(series, released)
+        if self.obstacle:
+            return
+        self.erased = frozenset(self._rewriter.tombstones)
+        if not self.held:
+            self._remove(self.stored.damaged)  # the snapshots themselves have the deletions now
+            self._known.save_note("erased", [self._state, *self.catalog.readable])
+            if is_settled:
+                self._known.save_note("settled", [self._state])
+
+    def _remove_chunks(self, chunks: Mapping[SnapshotSeries, DigestTable]) -> None:
+        files = set(self._rewriter.deleted_files())
+        for session in self._rewriter.tombstones:  # an interrupted backup leaves chunks that no snapshot names
+            for _, value in () if self._reader is None else self._reader.scan("chunks", (session,)):
+                with suppress(MalformedError):
+                    files.add(unpack(Row, value).chunk.file)
+        for series, table in chunks.items():
+            stored = [file for file in files if series.chunk_id(file) in table]
+            self._remove([series.chunk(file) for file in stored])
+            for file in stored:
+                table.discard(series.chunk_id(file))
+
+    def _replace(self, snapshot: StoredSnapshot) -> bool:
+        """Rewrite a snapshot, and return whether that changed it."""
+        series = snapshot.series
+        if self._rewriter.survey(snapshot).unreadable:
+            self.obstacle = f"--snapshot {snapshot_id(snapshot.name)}"
+        copy = self._rewriter.rewrite(snapshot, partial(self._upload, series))
+        if copy.pieces == snapshot.copy.pieces:
+            return False
+        if series not in self._announced:
+            self.stored.add(series, [])
+            self._announced.add(series)
+        self._locks.confirm()
+        self._locks.check_before_delete()
+        self._put(series, snapshot.name, pack(copy))
+        self._known.save_snapshot(snapshot.name, copy)
+        self.catalog.readable[snapshot.name] = StoredSnapshot(series, snapshot.name, copy)
+        return True
+
+    def _upload(self, series: SnapshotSeries, piece: bytes) -> Digest:
+        digest = series.piece(piece)
+        if (name := series.object_of(digest)) not in self._uploaded:
+            self._put(series, name, piece)
+            self._uploaded.add(name)
+        return digest
+
+    def _put(self, series: SnapshotSeries, name: str, content: bytes) -> None:
+        """Store an object and read it back, because what it replaces is then removed."""
+        series.put(self._store, name, content)
+        if fetch_piece(series, self._store, name) != content:
+            raise ObjectChangedError(name, self._store.title)
+
+    def _sweep(self, series: SnapshotSeries, released: set[str]) -> None:
+        """Remove the pieces that no snapshot refers to, unless a damaged or undelivered snapshot may need them."""
+        unreferenced = self.catalog.unreferenced(series, series.objects(self._store, "pieces"))
+        if damaged := [name for name in self.catalog.names(series) if name in self.catalog.damaged]:
+            self.obstacle = f"--snapshot {snapshot_id(damaged[0])}"
+        elif all(self._is_redundant(series, name) for name in sorted(unreferenced - released)):
+            self._remove(sorted(unreferenced))
+        else:
+            self.obstacle = "--force"
+        if isinstance(self._store, DirectoryObjectStore):
+            self._store.remove_leftovers(series.name)
+
+    def _is_redundant(self, series: SnapshotSeries, name: str) -> bool:
+        """Return whether each session in a piece is deleted, in a snapshot or on this node."""
+        try:
+            piece = fetch_piece(series, self._store, name)
+        except ObjectChangedError:
+            return False
+        inventory = self._rewriter.inventory
+        for session in set(inventory.missing_sessions(piece)):
+            if self._reader is not None and self._reader.get("sessions", (session,)) is not None:
+                manifest = self._reader.get("manifests", (session,))
+                inventory.sessions[session] = b"" if manifest is None else manifest_digest(manifest)
+        return all(session in self._rewriter.tombstones for session in inventory.missing_sessions(piece))
+
+    def _remove(self, names: list[str]) -> None:
+        self.removed += sum(1 for _ in as_finished(self._locks.remove_object, names))
+
+
+def is_after_deletion(snapshot: StoredSnapshot, tombstone: Tombstone) -> bool:
+    """Return whether a snapshot is newer than a deletion, so that a legal hold in it takes precedence."""
+    return snapshot.copy.at > read_deletion(tombstone.deletion).at

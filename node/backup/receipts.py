@@ -1,0 +1,37 @@
+"""Keeping a destination's receipt (node/sessions/backup_receipts) in step with what is stored there."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from pathlib import Path
+
+from consensus.ids import Digest, SessionId
+from consensus.records import unpack
+from node.backup.paths import BackupPaths
+from node.backup.recordings import sessions_in
+from node.home import disks
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.sessions.backup_receipts import BackupReceipt, load_receipt, save_receipt
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.records import Row
+from node.store.reading import Reader
+
+
+def write_receipt(paths: BackupPaths, store: ObjectStore, receipt: BackupReceipt) -> None:
+    """Save a receipt, with whether its destination is on the disk of the data directory or of its recordings."""
+    same_disk = isinstance(store, DirectoryObjectStore) and any(
+        disks.is_same_disk(store.root, path) for path in (paths.root, paths.chunks)
+    )
+    save_receipt(paths.state, replace(receipt, same_disk=same_disk))
+
+
+def limit_receipt(state: Path, title: str, restorable: Iterable[bytes]) -> None:
+    """Withdraw every session that is not among `restorable`."""
+    if (receipt := load_receipt(state, title)) is not None:
+        save_receipt(state, replace(receipt, complete=receipt.complete.intersection(restorable)))
+
+
+def complete_sessions(reader: Reader, is_intact: Callable[[Digest, int], bool]) -> frozenset[SessionId]:
+    """Return the closed sessions whose chunks all pass `is_intact`, which receives a chunk's digest and size."""
+    chunks = ((key[0], unpack(Row, value).chunk) for key, value in reader.scan("chunks"))
+    lacking = {session for session, chunk in chunks if not is_intact(chunk.file, chunk.size)}
+    return frozenset(sessions_in(reader, "manifests")).difference(sessions_in(reader, DELETIONS), lacking)
