@@ -33,7 +33,7 @@ from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
 from pipeline.clock import wall_ms
 
-OVERDUE_COUNTED: Final = 200
+OVERDUE_MAX: Final = 200
 """Counting stops here, because it reads each session's manifest."""
 _DAEMON_DELAY_MS: Final = 2 * 3_600_000
 """A daemon applies the retention policy hourly, so it is late only after this time."""
@@ -120,10 +120,10 @@ class StoppedStatus(_DiskStatus, StoredStatus):
 NodeStatus = RunningStatus | StoppedStatus
 
 
-def status_of(home: Home) -> NodeStatus:
+def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
     """Return the output of `status --json`, in which `running` says whether a daemon responded.
 
-    Raises UnavailableError, UsageError or CheckFailedError.
+    `backups` saves reading the receipts again. Raises UnavailableError, UsageError or CheckFailedError.
     """
     home.check()
     try:
@@ -141,10 +141,10 @@ def status_of(home: Home) -> NodeStatus:
             "daemon": state,
             "reason": str(error),
             **_on_disk(home),
-            **stored_status(home),
+            **stored_status(home, backups),
         }
         return stopped
-    running: RunningStatus = {"running": True, **reported, **stored_status(home)}
+    running: RunningStatus = {"running": True, **reported, **stored_status(home, backups)}
     return running
 
 
@@ -212,9 +212,9 @@ def backup_summary(home: Home) -> BackupSummary | None:
     }
 
 
-def protection_status(home: Home) -> ProtectionStatus:
+def protection_status(home: Home, backups: KnownBackups | None = None) -> ProtectionStatus:
     """Return the protection of all sessions. No destination is contacted. Raises CommandError."""
-    backups = KnownBackups.load(home.backups)
+    backups = backups or KnownBackups.load(home.backups)
     with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
         totals = backups.totals(reader, wall_ms())
     configured = home.config().backup_to
@@ -246,26 +246,26 @@ def count_overdue(home: Home, reader: Reader) -> int:
     if not (age_ms := round(home.config().retention_s * 1000)):
         return 0
     now = wall_ms() - (_DAEMON_DELAY_MS if answers(home.path) else 0)
-    return len([*islice(overdue_sessions(reader, age_ms, now), OVERDUE_COUNTED)])
+    return len([*islice(overdue_sessions(reader, age_ms, now), OVERDUE_MAX)])
 
 
 def describe_overdue(count: int) -> str:
     """Return the message about sessions that are overdue for deletion."""
     return (
-        f"{'at least ' if count >= OVERDUE_COUNTED else ''}{format_count(count, 'session is', 'sessions are')} "
+        f"{'at least ' if count >= OVERDUE_MAX else ''}{format_count(count, 'session is', 'sessions are')} "
         "overdue for deletion under store.retention: run `lucid-node recover`, or start or restart the node; "
         "a session is deleted one day after its first notice"
     )
 
 
-def stored_status(home: Home) -> StoredStatus:
+def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     return {
         **_store_status(home),
         "ledger": ledger_mode_of(home),
         "ledgers": ledger_spans(joined_network(home)),
         **_payouts(home),
-        **protection_status(home),
+        **protection_status(home, backups),
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
         "backup": backup_summary(home),
         "alerts": [*load_health_state(home).firing],

@@ -64,7 +64,11 @@ def load_receipt(state: Path, title: str) -> BackupReceipt | None:
 
 def load_receipts(state: Path) -> list[BackupReceipt]:
     """Return the receipts of all destinations, newest first."""
-    receipts = filter(None, map(_read, (state / DIRECTORY).glob("*.receipt")))
+    try:
+        files = [*(state / DIRECTORY).glob("*.receipt")]
+    except OSError:
+        return []
+    receipts = filter(None, map(_read, files))
     return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.title))
 
 

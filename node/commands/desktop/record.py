@@ -36,7 +36,7 @@ def run_record_request(
     """Record until the session ends, and return the exit code."""
     indicator = (request.display or display() or "") if has_indicator else ""
     with RecordTerminal(home, console, shows_progress=True, indicator=indicator) as terminal:
-        return terminal.finish(trio.run(partial(record, home, secrets, request, observer=terminal)))
+        return terminal.finish(trio.run(partial(record, home, secrets, request, observer=terminal)), secrets)
 
 
 def run_pause(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -10,7 +10,7 @@ from typing import Self
 import trio
 
 from consensus.ids import SessionId
-from node.commands.desktop.recover import print_cleanup, print_closed
+from node.commands.desktop.recover import erase_expired, print_cleanup, print_closed
 from node.commands.desktop.timestamps import print_hint, warn_of_missing
 from node.console import Console, clock, format_count, size
 from node.exits import DONE, UNAVAILABLE
@@ -19,6 +19,7 @@ from node.runtime.shutdown import is_ignored, terminal_signals, wait_disconnecte
 from node.sessions.recording.observer import RecordObserver, RecordResult
 from node.sessions.recording.recorder import Recorder, RecordingInput, RecordingStats
 from node.sessions.recording.recovery import Cleanup
+from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest
 
@@ -33,6 +34,7 @@ class RecordTerminal(RecordObserver):
         self._shows_progress = shows_progress
         self._indicator = indicator
         self._can_pause = False
+        self._cleanup: Cleanup | None = None
         self._stack = ExitStack()
 
     def __enter__(self) -> Self:
@@ -53,6 +55,7 @@ class RecordTerminal(RecordObserver):
 
     def on_cleanup(self, cleanup: Cleanup) -> None:
         """Print what was recovered or deleted."""
+        self._cleanup = cleanup
         print_cleanup(self._console, cleanup)
 
     @asynccontextmanager
@@ -106,14 +109,16 @@ class RecordTerminal(RecordObserver):
                 nursery.cancel_scope.cancel()
             progress.end()
 
-    def finish(self, result: RecordResult) -> int:
-        """Print the outcome of the timestamps, and return the command's exit code."""
+    def finish(self, result: RecordResult, secrets: Secrets) -> int:
+        """Print the outcome of the timestamps, erase expired sessions from the backups, and return the exit code."""
         if result.timestamps is None:
             print_hint(self._home, self._console)
         else:
             if result.timestamps.received:
                 self._console.say(f"Received {format_count(result.timestamps.received, 'timestamp')}.")
             warn_of_missing(result.timestamps, self._console)
+        # A slow destination must not delay the start of the recording.
+        erase_expired(self._home, secrets, self._console, self._cleanup)
         return DONE if result.complete else UNAVAILABLE
 
 

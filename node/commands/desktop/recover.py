@@ -8,13 +8,14 @@ import trio
 
 from node.commands.options import CommandParser, logged
 from node.console import Console, format_count
-from node.exits import DONE, NO
+from node.exits import DONE, NO, CommandError
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import format_orphan_notice
 from node.sessions.recording.failures import explained_failures
-from node.sessions.recording.recovery import Cleanup, DamagedStore, recover
+from node.sessions.recording.recovery import Cleanup, DamagedStore, apply_retention, recover
 from node.sessions.storage.orphans import orphans_json
 from node.wallet.passphrases import unlock
+from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest
 
@@ -34,6 +35,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
         partial(recover, home, secrets, on_damaged=print_damaged, on_closed=on_closed, on_cleanup=on_cleanup)
     )
     cleanup = result.cleanup
+    erase_expired(home, secrets, console, cleanup)
     if result.lost:
         console.say(
             f"INCOMPLETE: the records of {format_count(len(result.lost), 'session are', 'sessions are')} missing: "
@@ -53,6 +55,29 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
         }
     )
     return DONE if result.is_complete else NO
+
+
+def run_retention(home: Home, secrets: Secrets, console: Console) -> None:
+    """Apply the retention period for a command that has the keys. A failure does not stop that command."""
+    try:
+        cleanup = trio.run(apply_retention, home, secrets)
+    except (CommandError, OSError) as error:
+        console.warn(f"store.retention was not applied: {error}")
+        return
+    if cleanup is not None:
+        print_cleanup(console, cleanup)
+        erase_expired(home, secrets, console, cleanup)
+
+
+def erase_expired(home: Home, secrets: Secrets, console: Console, cleanup: Cleanup | None) -> None:
+    """Remove the sessions that retention has just deleted from the backups. The store must be closed."""
+    if cleanup is None or not cleanup.deleted:
+        return
+    from node.backup.erasure import erase_from_backups  # slow to load
+
+    for destination in erase_from_backups(home, secrets):
+        if destination.remaining:
+            console.warn(destination.message)
 
 
 def print_cleanup(console: Console, cleanup: Cleanup) -> None:
@@ -96,7 +121,7 @@ def define_recover(parser: CommandParser) -> None:
     parser.describe(
         logged(run_recover),
         "Seals everything that the journals of interrupted sessions contain, and rebuilds a damaged or outdated "
-        "record store. The next `record` also closes interrupted sessions. "
+        "record store. Also applies `store.retention`. The next `record` also closes interrupted sessions. "
         "Exits with 1 if the records of some sessions could not be recovered.",
         examples=["lucid-node recover"],
     )

@@ -65,7 +65,7 @@ def run_share_request(
     on_invitation = partial(terminal.print_invitation, lasts_s=request.invitation_lasts)
     with terminal:
         result = trio.run(partial(share, home, secrets, request, on_invitation=on_invitation, observer=terminal))
-        return terminal.finish(result.recording)
+        return terminal.finish(result.recording, secrets)
 
 
 def define_share(parser: CommandParser) -> None:

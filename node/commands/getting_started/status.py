@@ -35,8 +35,8 @@ LEDGER: Final = {
 
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
-    status = status_of(home)
     backups = KnownBackups.load(home.backups)
+    status = status_of(home, backups)
     if status["running"] and not status["network"]:
         lines = _standalone_lines(status, backups)
     elif status["running"]:

@@ -18,6 +18,7 @@ from node.exits import UNAVAILABLE
 from node.health import monitor
 from node.health.check_system import check_disk_errors
 from node.health.monitor import SENT, check_once, check_uncredited, main
+from node.health.status import protection_status
 from node.home.data_directory import Home
 from tests.node.alerts.receivers import receiver
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -139,6 +140,7 @@ def test_traffic_alert_resolves_at_once_only_if_the_limit_changed(home: Path, mo
         nonlocal now
         now += minutes * MINUTE_MS
         status = {"running": limit is not None, "backup": None, "failures": {}, "traffic": {"limit": limit}}
+        status |= protection_status(ours)
         monkeypatch.setattr(monitor, "status_of", lambda _home: status)
         monkeypatch.setattr(monitor, "_daemon", lambda *_: [Finding("traffic.limited", "near")] * is_limited)
         return "TrafficLimited" in check_once(ours, Millis(now)).firing

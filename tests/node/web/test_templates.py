@@ -127,11 +127,16 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         "(by link)",
         "prove nothing against that guest",
         "asked for",
-        "first 1 of 300",
         "case 7",
     ):
         assert said in page
     assert "chunks=true" not in page
+    assert "Size" not in page
+    protection = {"level": "backed_up", "backups": [{"place": "/usb", "made": AT}], "copies": 0}
+    row = SESSION | {"state": "sealed", "protection": protection}
+    alone = render("session.html", **values | {"row": row, "deletion": None, "has_network": False})
+    assert all(text in alone for text in ("first 1 of 300", ">backed up<", "Backed up at /usb ("))
+    assert not any(word in alone.lower() for word in ("replica", "chain"))
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
     long = render("session.html", **values | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
