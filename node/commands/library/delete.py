@@ -4,11 +4,13 @@ import argparse
 from collections.abc import Iterator
 
 from consensus.ids import SessionId
+from node.backup.calls import BACKUPS, BackupsArguments, ErasureRow
 from node.commands.confirming import add_yes
 from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count, format_time, size
-from node.exits import DONE, NO, UsageError
+from node.control.client import ask
+from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
 from node.sessions.calls import (
     DELETE,
@@ -23,7 +25,7 @@ from node.sessions.calls import (
     OrphanSummary,
     PlannedDeletion,
 )
-from node.sessions.deletions.remains import Remainder, find_remains
+from node.sessions.deletions.remains import ENCRYPTED_COPY, Remainder, find_remains
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 
@@ -49,7 +51,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     # Sessions that were deleted before are included, which finishes whatever was left of them.
     sessions = [plan["session"] for plan in plans]
     done = _delete_sessions(caller, sessions, reason)
-    _print_result(console, plans, done, skipped, _erase_elsewhere(caller, sessions))
+    _print_result(console, plans, done, skipped, _erase_elsewhere(caller, console, set(sessions)))
     return NO if skipped else DONE
 
 
@@ -58,9 +60,8 @@ def _select(args: argparse.Namespace, caller: NodeCaller, console: Console) -> t
     named, skipped = list[str](), list[str]()
     for row in matching_sessions(args, caller, is_local=True):
         if row["legal_hold"] or row["recorder"]:
-            console.warn(
-                f"session {row['session'][:12]} is kept: it is {'on legal hold' if row['legal_hold'] else 'being recorded'}"
-            )
+            obstacle = "on legal hold" if row["legal_hold"] else "being recorded"
+            console.warn(f"session {row['session'][:12]} is kept: it is {obstacle}")
             skipped.append(row["session"])
         else:
             named.append(row["session"])
@@ -74,13 +75,31 @@ def _delete_sessions(caller: NodeCaller, sessions: list[str], reason: str) -> li
         return [caller.ask(DELETE, DeleteArguments(session=session, reason=reason)) for session in sessions]
 
 
-def _erase_elsewhere(caller: NodeCaller, names: list[str]) -> list[Remainder]:
+def _erase_elsewhere(caller: NodeCaller, console: Console, names: set[str]) -> list[Remainder]:
     """Apply the deletions to the backups, and return what remains anywhere."""
     if not names:
         return []
     home = caller.home
     sessions = {SessionId(bytes.fromhex(name)) for name in names}
-    return find_remains(LocalSessions.of(home), home.backups, sessions)
+    try:
+        rows = [row for row in _erase_backups(caller) if not names.isdisjoint(row["remaining"])]
+    except CommandError as error:
+        console.warn(f"the deletion has not reached the backups ({error}): run the same command again")
+        rows = []
+    attempts = [
+        Remainder("backup", ENCRYPTED_COPY, row["place"], f"until {row['until']} ({row['reason']})") for row in rows
+    ]
+    return find_remains(LocalSessions.of(home), home.backups, sessions, attempts)
+
+
+def _erase_backups(caller: NodeCaller) -> list[ErasureRow]:
+    from node.backup.erasure import erase_from_backups, has_destinations  # too slow to import for `--help`
+
+    if not has_destinations(caller.home):
+        return []
+    if caller.secrets is None:
+        return ask(caller.home.path, BACKUPS, BackupsArguments(do="erase")).get("erasures", [])
+    return [result.row() for result in erase_from_backups(caller.home, caller.secrets)]
 
 
 def _print_result(

@@ -11,11 +11,11 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
-from node import value_parsers
+from node.commands.library.session_filters import add_filters, read_filters
 from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count, format_time, size
 from node.control.client import NoDaemonError, ask
-from node.exits import DONE, UnavailableError, UsageError
+from node.exits import DONE, UnavailableError
 from node.home.data_directory import Home, passphrase_file
 from node.sessions.calls import (
     CHAIN_SESSIONS,
@@ -24,7 +24,7 @@ from node.sessions.calls import (
     SessionAnchors,
     SessionHoldRelease,
 )
-from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
+from node.sessions.listing import ListedSession, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.protection import describe_protection
 
@@ -40,7 +40,7 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     if args.chain:
         return _list_chain(args, home, console)
-    wanted = _selection(args, is_live=console.is_live)
+    wanted = read_filters(args, PAGE if console.is_live else None)
     unlock = partial(_keys_without_prompt, home, args.passphrase_file)
     rows, more, annotated, has_local = list_sessions(LocalSessions.of(home), wanted, unlock)
     has_network = home.network.exists()
@@ -62,25 +62,6 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("Labels and notes are encrypted: use --passphrase-file FILE or start the node to show them.")
     console.result({"sessions": rows, "more": more, "annotations_shown": annotated})
     return DONE
-
-
-def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
-    """Build the selection from the options, limited to one page on a terminal. Raise UsageError if they conflict."""
-    if args.last is not None and args.all:
-        raise UsageError("--all and --last N cannot be combined: use one of them")
-    spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
-    ends = [end for _, end in spans if end is not None]
-    return Selection(
-        begin=max(begin or 0 for begin, _ in spans),
-        end=min(ends, default=None),
-        longer_s=args.longer_than,
-        shorter_s=args.shorter_than,
-        label=fold_text(args.label or ""),
-        search=fold_text(args.search or ""),
-        states=frozenset(args.state or ()),
-        held=args.held,
-        last=PAGE if args.last is None and is_live and not args.all else args.last,
-    )
 
 
 def _keys_without_prompt(home: Home, option: str | None) -> "Secrets | None":
@@ -219,37 +200,4 @@ def define_sessions(parser: CommandParser) -> None:
         default=720,
         help="with --chain: go back this many epochs, which are hours on mainnet (default: 720)",
     )
-    filters = parser.add_argument_group("filters")
-    filters.add_argument("--last", metavar="N", type=value_parsers.count, help="only the newest N sessions")
-    filters.add_argument("--all", action="store_true", help="all sessions, even on a terminal")
-    filters.add_argument(
-        "--on",
-        metavar="DATE",
-        type=value_parsers.span,
-        help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
-    )
-    filters.add_argument(
-        "--since",
-        metavar="DATE",
-        type=value_parsers.since,
-        help='running at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
-    )
-    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="running at this time or earlier")
-    filters.add_argument(
-        "--longer-than", metavar="TIME", type=value_parsers.duration, help="longer than this, such as 90s, 5m or 1h30m"
-    )
-    filters.add_argument("--shorter-than", metavar="TIME", type=value_parsers.duration, help="shorter than this")
-    filters.add_argument(
-        "--state",
-        metavar="STATE",
-        type=value_parsers.words_of(*STATES),
-        action="extend",
-        help=f"in one of these states, separated by commas: {', '.join(STATES)}",
-    )
-    filters.add_argument("--held", action="store_true", help="on legal hold")
-    filters.add_argument("--label", metavar="TEXT", help="with this text in the label, ignoring case and accents")
-    filters.add_argument(
-        "--search",
-        metavar="TEXT",
-        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
-    )
+    add_filters(parser, "all sessions, even on a terminal")

@@ -1,6 +1,6 @@
 """What remains of deleted sessions, where, and until when. Finding that out needs no keys."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -14,7 +14,7 @@ from node.sessions.records import load
 from node.store.integrity import COMPACTION_REQUEST, DATA
 
 PERMANENTLY: Final = "permanently"
-_COPY: Final = "encrypted copy"
+ENCRYPTED_COPY: Final = "encrypted copy"
 _OLD_TEXT: Final = "encrypted labels and notes"
 
 
@@ -28,13 +28,19 @@ class Remainder(NamedTuple):
     until: str
 
 
-def find_remains(local: LocalSessions, backup_state: Path, sessions: Collection[SessionId]) -> list[Remainder]:
-    """Return what remains of deleted sessions. Blocks; raises CommandError."""
+def find_remains(
+    local: LocalSessions, backup_state: Path, sessions: Collection[SessionId], attempts: Sequence[Remainder] = ()
+) -> list[Remainder]:
+    """Return what remains of deleted sessions. Blocks; raises CommandError.
+
+    `attempts` explains the backups in which an erasure has just left something. Receipts speak for the others.
+    """
     has_network = local.network_file.exists()
-    remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *_in_backups(backup_state, sessions)]
+    backups = {backup.where: backup for backup in (*_in_backups(backup_state, sessions), *attempts)}
+    remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
     if has_network:
-        until = "until each has been online at the same time as this node"
-        remains.append(Remainder("replicas", _COPY, "storage nodes and your other devices", until))
+        until = "until each is online and learns of the deletion"
+        remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))
     return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
 
 
@@ -44,9 +50,11 @@ def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator
         if receipt.present.isdisjoint(sessions):
             continue
         if receipt.append_only:
-            yield Remainder("append_only", _COPY, receipt.title, "until this append-only backup is pruned")
+            yield Remainder("append_only", ENCRYPTED_COPY, receipt.title, "until this append-only backup is pruned")
         else:
-            yield Remainder("backup", _COPY, receipt.title, "until the node or `lucid-node backup` next reaches it")
+            yield Remainder(
+                "backup", ENCRYPTED_COPY, receipt.title, "until the node or `lucid-node backup` next reaches it"
+            )
 
 
 def _kept_parts(has_network: bool) -> Iterator[Remainder]:
@@ -64,7 +72,7 @@ def _in_data_directory(local: LocalSessions, sessions: Collection[SessionId]) ->
         records = filter(None, (load(reader, session) for session in (sessions if offloaded else ())))
         is_offloaded = any(chunk.file in offloaded for kept in records for chunk in kept.chunks)
     if is_offloaded:
-        yield Remainder("offloaded", _COPY, "store.chunks_to", "until the running node can remove it there")
+        yield Remainder("offloaded", ENCRYPTED_COPY, "store.chunks_to", "until the running node can remove it there")
     if is_pending:
         yield Remainder("pending", _OLD_TEXT, str(store), "until the node has run for a minute with free disk space")
     if (store / COMPACTION_REQUEST).exists():

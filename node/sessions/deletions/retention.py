@@ -59,6 +59,8 @@ class Retention:
                 if ended is not None and ended + age <= self._now():
                     due.add(session)
                     await self._process_due(session, age, result)
+        if result.deleted:
+            await self._deletions.finish()
         over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in result.deleted]
         if over:
             await store.commit(over)
@@ -75,7 +77,7 @@ class Retention:
             result.coming.append(session)
         else:
             with suppress(CheckFailedError):  # a legal hold was set concurrently
-                await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
+                await self._deletions.commit(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
                 result.deleted.append(session)
 
     async def _end_time(self, session: SessionId) -> int | None:

@@ -223,7 +223,8 @@ class Annotations:
             holds = [row for old, new in changed for row in _hold_changes(old, new)]
             sizes = sizes | {body_name(row.value): len(row.value) for row in rows if row.table == TABLE}
             has_deletion = any(new is not None and new.deletion is not None for _, new in changed)
-            if has_deletion or (index.opaque_merges != opaque_merges and self.has_deletions()):
+            is_opaque = index.opaque_merges != opaque_merges or any(row.value.startswith(PART) for row in rows)
+            if has_deletion or (is_opaque and self.has_deletions()):
                 rows.append(Put(CATALOG, ERASE_BODIES, b""))
             await self._store.commit([*rows, *view, *holds, self._stamp(sizes)])
             self._sizes = sizes

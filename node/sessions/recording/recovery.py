@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.home.data_directory import Home
-from node.sessions.deletions.queries import DELETING, DUE
+from node.sessions.deletions.queries import DUE, needs_cleanup
 from node.sessions.library import close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.recording.failures import explained_failures
@@ -119,7 +119,7 @@ async def apply_retention(home: Home, secrets: Secrets) -> Cleanup | None:
 
 async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[SessionId]]:
     """Finish interrupted deletions, and return the sessions that retention has deleted and those that are due."""
-    if not (opened.config.retention_s or opened.store.count(DELETING) or opened.store.count(DUE)):
+    if not (opened.config.retention_s or needs_cleanup(opened.store) or opened.store.count(DUE)):
         return [], []
     # The session index is slow to load, and most recordings have nothing to delete.
     from node.sessions.deletions.deletion import SessionDeleter
