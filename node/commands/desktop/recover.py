@@ -6,9 +6,10 @@ from functools import partial
 
 import trio
 
+from consensus.errors import LucidError
 from node.commands.options import CommandParser, logged
 from node.console import Console, format_count
-from node.exits import DONE, NO, CommandError
+from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import format_orphan_notice
 from node.sessions.recording.failures import explained_failures
@@ -61,7 +62,7 @@ def run_retention(home: Home, secrets: Secrets, console: Console) -> None:
     """Apply the retention period for a command that has the keys. A failure does not stop that command."""
     try:
         cleanup = trio.run(apply_retention, home, secrets)
-    except (CommandError, OSError) as error:
+    except (LucidError, OSError) as error:
         console.warn(f"store.retention was not applied: {error}")
         return
     if cleanup is not None:
