@@ -82,6 +82,10 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
     )
     secrets = unlock(home, args.passphrase_file)
     remember_destination(home.backups, store.title, _settings(args, home))
+    if home.config().retention_s:
+        from node.commands.desktop.recover import run_retention  # slow to load
+
+        run_retention(home, secrets, console)
     with erasing_afterwards(home, secrets, console.warn):
         made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
     sessions = format_count(made.copy.sessions, "session is", "sessions are")
