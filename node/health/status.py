@@ -6,6 +6,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, Literal, TypedDict, cast
 
+from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
@@ -20,10 +21,11 @@ from node.payouts.batches.send_problems import read_problems
 from node.sessions.backup_receipts import BackupReceipt
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
-from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
+from node.sessions.deletions.queries import DELETIONS, DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.protection import KnownBackups, ProtectionTotals
 from node.sessions.read_home import open_for_reading
+from node.sessions.records import all_summary_rows
 from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
 from node.sessions.replicas.replication_status import ReplicationTally, read_totals
@@ -173,8 +175,17 @@ def _counts(home: Home, held: ReplicaFiles) -> _Counts:
             adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
             for one in islice(summaries(reader), NEWEST)
         ]
-        totals = read_totals(reader) if home.network.exists() else ReplicationTally(reader.count("sessions")).to_json(0)
+        totals = read_totals(reader) if home.network.exists() else _unreplicated_totals(reader)
         return cast(_Counts, {**(holdings or _count_files(held)).holding_json(), **totals, "newest": newest})
+
+
+def _unreplicated_totals(reader: Reader) -> ReplicationSummary:
+    """Return the totals of a node without a network, where no daemon counts the sessions and no chunk has a replica."""
+    deleted = {session for _, session, _ in reader.scan_ids(DELETIONS)}
+    chunks = reader.count("files")
+    starts = (started for started, session, _ in all_summary_rows(reader) if session not in deleted)
+    tally = ReplicationTally(reader.count("sessions"), chunks_owed=chunks, replicas_owed=chunks * REPLICAS)
+    return tally.to_json(next(starts, 0) if chunks else 0)
 
 
 def _count_files(held: ReplicaFiles) -> custody_index.Totals:

@@ -101,3 +101,17 @@ def test_overdue_sessions_are_reported(recorded: str, typed: Typed, home: Path, 
     set_day(201)
     assert is_overdue()
     assert (typed("recover")[1]["retention"]["deleted"], is_overdue()) == ([recorded], False)
+
+
+@pytest.mark.parametrize("command", ["backup", "record", "recover"])
+def test_commands_delete_after_the_notice_also_in_backups(
+    recorded: str, typed: Typed, home: Path, tmp_path: Path, set_day: SetDay, command: str
+) -> None:
+    (destination := tmp_path / "usb").mkdir()
+    assert typed("backup", "--to", destination)[0] == 0
+    options = {"backup": ("--to", destination), "record": ("--input", tmp_path / "input"), "recover": ()}[command]
+    for day, is_kept in ((200, True), (201, False)):
+        set_day(day)
+        assert typed(command, *options)[0] == 0
+        assert (typed("sessions")[1]["sessions"][0]["state"] == "sealed") is is_kept
+        assert any(file.is_file() for file in destination.glob("**/chunks/**/*")) is is_kept

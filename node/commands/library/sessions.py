@@ -16,7 +16,7 @@ from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count, format_time, size
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UnavailableError
-from node.home.data_directory import Home, passphrase_file
+from node.home.data_directory import Home
 from node.sessions.calls import (
     CHAIN_SESSIONS,
     ChainSessionsArguments,
@@ -65,13 +65,9 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _keys_without_prompt(home: Home, option: str | None) -> "Secrets | None":
-    from node.wallet.passphrases import open_data, vault_bytes
-    from node.wallet.vault import needs_passphrase
+    from node.wallet.passphrases import keys_without_prompt  # slow to load, and rarely needed
 
-    data = vault_bytes(home)
-    if needs_passphrase(data) and passphrase_file(option) is None:
-        return None
-    return open_data(data, option, str(home.vault))
+    return keys_without_prompt(home, option)
 
 
 def _on_chain(chain: SessionAnchors | None) -> str:
