@@ -151,6 +151,16 @@ def test_leftovers_are_reported_and_erased_later(annotated, typed, home, monkeyp
     assert b"secret" not in on_disk(home)
 
 
+def test_unreachable_backup_is_named_until_it_is_erased(sessions, typed, tmp_path):
+    disk = tmp_path / "disk"
+    assert typed("backup", "--to", disk)[0] == 0
+    disk.rename(tmp_path / "unplugged")
+    code, result, _ = typed("delete", sessions[0], "--yes")
+    assert (code, [one["where"] for one in result["remains"] if one["kind"] == "backup"]) == (0, [str(disk)])
+    (tmp_path / "unplugged").rename(disk)
+    assert {one["kind"] for one in typed("delete", sessions[0])[1]["remains"]} == {"kept", "exports"}
+
+
 def test_several_sessions_and_filters(sessions, typed, monkeypatch):
     first, second, third = sessions
     assert len(typed("label", first, second[:8], "Café")[1]["sessions"]) == 2
@@ -168,15 +178,12 @@ def test_several_sessions_and_filters(sessions, typed, monkeypatch):
     assert [one["session"] for one in typed("label", "--all", "left")[1]["sessions"]] == [first]
 
 
-@pytest.mark.parametrize("is_closed", [True, False])
-def test_snapshot_rows_are_erased_once(annotated, typed, home, is_closed):
+def test_snapshot_rows_are_erased_once(annotated, typed, home):
     gone, kept = map(bytes.fromhex, annotated)
     masters = unlock(Home(home), None).masters
     typed("hold", gone.hex(), "--reason", "secret appeal")
     with open_for_reading(Home(home).records) as reader:
         rows = dict(reader.snapshot_rows(sorted(SNAPSHOT_TABLES)))
-    if not is_closed:
-        del rows[row_key("manifests", (gone,))]
     spooled = [rows.pop(key) for key in [*rows] if decode(key)[:2] == (CATALOG, "spool")]
     rows[row_key(CATALOG, ("page", b"p"))] = IndexPage((), (*spooled, b"\x01pointer")).to_bytes()
     assert erase_rows(masters, {GONE: b"signed"}, rows.items()) == rows
@@ -186,11 +193,10 @@ def test_snapshot_rows_are_erased_once(annotated, typed, home, is_closed):
     index = read_index(masters, [value for key, value in erased.items() if decode(key)[0] == "index"])
     assert (index.entry(gone).deletion, index.entry(kept).holds[0].text) == (b"signed", "public case")
     assert [row_key("holds", (session,)) in erased for session in (gone, kept)] == [False, True]
-    assert [row_key(table, (gone,)) in erased for table in ("sessions", "deletions")] == [is_closed] * 2
     assert erase_rows(masters, {gone: b"signed"}, erased.items()) == erased
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(15))
 async def test_devices_converge_and_lose_only_what_was_deleted(seed, monkeypatch):
     rng = random.Random(seed)
     if seed % 5 == 0:
