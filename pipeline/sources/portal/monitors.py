@@ -98,6 +98,8 @@ class MonitorChoice:
         """The identity and the name of the monitor that `--monitor` meant at the start."""
         self._places: Connectors = {}
         """Where the monitors of the desktop's latest session were when it started."""
+        self._has_unknown = False
+        """Whether Plasma streams a region or an unidentified monitor in that session, so that every monitor counts."""
         self.last_stream: PortalStream | None = None
         """The stream that the desktop listed last in that session, whether or not it was chosen."""
 
@@ -119,13 +121,7 @@ class MonitorChoice:
     async def select(self, streams: Sequence[PortalStream], *, is_restored: bool) -> tuple[PortalStream, ...]:
         """Return the streams to record, or none if the owner has to choose again. Raises PortalError."""
         connectors = await self._options.connectors()
-        if self._gets_all and len(streams) == len(connectors) == 1:
-            (rect,) = connectors.values()
-            streams = [replace(streams[0], position=rect[:2], size=rect.size)]
-        last = streams[-1].node
-        streams = await identify(streams, connectors)
-        self.last_stream = next(stream for stream in streams if stream.node == last)
-        self._places = {stream.name: connectors[stream.name] for stream in streams if stream.name}
+        streams = await self._locate(streams, connectors)
         if self._is_plasma and not self._gets_all:
             identities = {_identity(stream, connectors) for stream in streams}
             if is_restored and self._chosen and identities != self._chosen:
@@ -144,8 +140,10 @@ class MonitorChoice:
         now = await self._options.connectors() if self._places else {}
         return bool(now) and any(now.get(name) != rect for name, rect in self._places.items())
 
-    async def are_all_off(self) -> bool:
-        """Return whether every monitor of the desktop's latest session has since been switched off."""
+    async def may_all_be_gone(self) -> bool:
+        """Return whether every stream of the desktop's latest session may have lost its monitor."""
+        if self._has_unknown:
+            return await self.has_moved()
         now = await self._options.connectors() if self._places else {}
         return bool(now) and self._places.keys().isdisjoint(now)
 
@@ -153,6 +151,19 @@ class MonitorChoice:
         """Return the name of the monitor that `--monitor` meant if it is switched off, or else an empty string."""
         now = await self._options.connectors() if self._only_name else {}
         return self._only_name if now and self._only_name not in now else ""
+
+    async def _locate(self, streams: Sequence[PortalStream], connectors: Connectors) -> tuple[PortalStream, ...]:
+        """Identify the streams of a new session, and note where their monitors are."""
+        if self._gets_all and len(streams) == len(connectors) == 1:
+            (rect,) = connectors.values()
+            streams = [replace(streams[0], position=rect[:2], size=rect.size)]
+        last = streams[-1].node
+        streams = await identify(streams, connectors)
+        self.last_stream = next(stream for stream in streams if stream.node == last)
+        names = {stream.name for stream in streams}
+        self._has_unknown = self._is_plasma and "" in names
+        self._places = {name: rect for name, rect in connectors.items() if name in names or self._has_unknown}
+        return streams
 
     def _narrow(
         self, streams: Sequence[PortalStream], connectors: Connectors, *, is_restored: bool

@@ -315,15 +315,15 @@ class PortalSession:
     async def _wait_for_trouble(self) -> None:
         """Wait for an interruption. Plasma goes on streaming a moved monitor, which would misplace zones and clicks."""
         while not self._trouble:
-            with trio.move_on_after(POLL_S if self.abilities.is_plasma else float("inf")):
+            with trio.move_on_after(POLL_S if self.abilities.is_plasma else float("inf")) as quiet:
                 await self._wait_until(lambda: bool(self._trouble))
-            if not self._trouble and await self._choice.has_moved():
+            if quiet.cancelled_caught and await self._choice.has_moved():
                 self.interrupt(MOVED)
 
     async def _monitors_explain_closing(self) -> bool:
         """Return whether the monitors have changed in a way that makes this desktop close its session."""
         if self.abilities.is_plasma:
-            return await self._choice.are_all_off()
+            return await self._choice.may_all_be_gone()
         return not (self._with_input and self._token) and await self._choice.has_moved()
 
     async def _recover(self) -> None:
