@@ -8,14 +8,15 @@ import socket
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import cast
 
 import trio
 from jeepney import DBusErrorResponse
 
 from node.exits import DONE, UNAVAILABLE
-from tests.desktops.desktop import MONITORS, Size
+from tests.desktops.desktop import MONITORS, Desktop, Size
 from tests.desktops.real.gnome import GnomeOwner, real_gnome
-from tests.desktops.real.root import FOLDER, NoRootError, find_root
+from tests.desktops.real.root import DEBIAN_12, FOLDER, NoRootError, find_root
 
 PROGRAM = ".venv/bin/python -m tests.desktops"
 CONTROL = FOLDER / "control"
@@ -45,7 +46,8 @@ def make_parser() -> argparse.ArgumentParser:
     start = command("gnome", "start GNOME with a terminal window, and wait (needs root)")
     start.add_argument("--minutes", type=minutes, default=30, help="stop after this time (default: 30)")
     start.add_argument("--monitor", type=size, action="append", metavar="WxH", help="add a monitor (default: 1280x720)")
-    command("build", "build the Debian 13 root if it is missing, and print its path (needs root)")
+    start.add_argument("--no-xwayland", action="store_true", help="leave out Xwayland, which the indicator needs")
+    command("build", "build the Debian roots that are missing, and print the path of Debian 13's (needs root)")
     command("env", "print the commands that place a shell in the desktop's session")
     command("screenshot", "save the screen as a PNG file").add_argument(
         "file", type=lambda name: str(Path(name).resolve())
@@ -71,16 +73,17 @@ def make_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def exports(owner: GnomeOwner) -> str:
-    lines = [f"export {name}={shlex.quote(value)}" for name, value in owner.session.env.items()]
+def exports(desktop: Desktop) -> str:
+    lines = [f"export {name}={shlex.quote(value)}" for name, value in desktop.env.items()]
     return "\n".join(["unset DISPLAY", *lines])
 
 
-async def act(owner: GnomeOwner, args: argparse.Namespace) -> str | None:
+async def act(desktop: Desktop, args: argparse.Namespace) -> str | None:
     """Perform a command, and return its output."""
+    owner = cast(GnomeOwner, desktop.owner)
     match args.action:
         case "env":
-            return exports(owner)
+            return exports(desktop)
         case "screenshot":
             (await owner.screenshot()).save(args.file, "PNG")
         case "agree":
@@ -108,7 +111,7 @@ async def act(owner: GnomeOwner, args: argparse.Namespace) -> str | None:
     return None
 
 
-async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
+async def serve(monitors: list[Size], lifetime_minutes: float, xwayland: bool) -> None:
     answering = trio.CancelScope()
 
     async def answer(stream: trio.SocketStream) -> None:
@@ -122,7 +125,7 @@ async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
             answering = scope
         try:
             with trio.fail_after(ACTION_S), scope:
-                output = await act(owner, args)
+                output = await act(desktop, args)
             if scope.cancelled_caught:
                 error = f"{args.action} was replaced by a later answer to the dialog"
         except trio.TooSlowError:
@@ -141,7 +144,7 @@ async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stop_on_signal)
-            async with real_gnome(monitors, application=False) as desktop:
+            async with real_gnome(monitors, application=False, xwayland=xwayland) as desktop:
                 owner = desktop.owner
                 await owner.open_terminal()
                 listener = trio.socket.socket(socket.AF_UNIX)
@@ -149,7 +152,7 @@ async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
                 listener.listen()
                 CONTROL.unlink(missing_ok=True)
                 CONTROL.symlink_to(desktop.folder / "control")  # the checkout's path may be too long for a socket
-                print(exports(owner), flush=True)
+                print(exports(desktop), flush=True)
                 print(
                     f"GNOME runs for {lifetime_minutes:g} minutes, or until Ctrl-C; its logs are in {desktop.folder}\n"
                     f'In another terminal, join its session with: eval "$({PROGRAM} env)"\n'
@@ -182,6 +185,8 @@ def main() -> int:
         return forward(args)
     try:
         root = find_root()
+        if args.action == "build":
+            find_root(DEBIAN_12)
     except NoRootError as error:
         return fail(str(error))
     if args.action == "build":
@@ -192,7 +197,7 @@ def main() -> int:
     else:
         FOLDER.mkdir(parents=True, exist_ok=True)
         print("starting GNOME Shell", file=sys.stderr)
-        trio.run(serve, args.monitor or MONITORS, args.minutes)
+        trio.run(serve, args.monitor or MONITORS, args.minutes, not args.no_xwayland)
     return DONE
 
 

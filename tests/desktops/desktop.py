@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import trio
 from PIL import Image
 
+from tests.desktops.versions import DEFAULT, VERSIONS, Version
+
 if TYPE_CHECKING:  # importing pytest would slow the start of the fake
     import pytest
 
@@ -26,6 +28,12 @@ BACKGROUND: Colour = (0x30, 0x50, 0x70)
 WINDOW_SIZE: Size = (600, 400)
 WINDOW_COLOUR: Colour = (0x20, 0xA0, 0x40)
 TEXT = "text/plain;charset=utf-8"
+_WIREPLUMBER = {
+    "main.lua.d/90-enable-all.lua": 'load_module("metadata")\ndefault_access.enable()\n',  # no sound cards or cameras
+    "bluetooth.lua.d/90-enable-all.lua": "",  # Bluetooth would end WirePlumber where logind is missing
+    "wireplumber.conf.d/test.conf": "wireplumber.profiles = { main = { hardware.audio = disabled, "
+    "hardware.bluetooth = disabled, hardware.video-capture = disabled } }\n",  # the same for version 0.5
+}
 
 
 class Key(NamedTuple):
@@ -132,6 +140,7 @@ class Desktop:
     env: dict[str, str]
     """The variables that place a process in this desktop's session."""
     owner: Owner
+    version: Version = VERSIONS[DEFAULT]
 
     def enter(self, monkeypatch: "pytest.MonkeyPatch") -> None:
         """Place this process and its future children in the session."""
@@ -187,6 +196,9 @@ def session_folder() -> Iterator[Path]:
         (folder / "runtime").mkdir(0o700)
         (folder / "home/.local/share/applications").mkdir(parents=True)
         (folder / "input.log").touch()
+        for name, text in _WIREPLUMBER.items():
+            (file := folder / "home/.config/wireplumber" / name).parent.mkdir(parents=True)
+            file.write_text(text)
         yield folder
     except Exception as error:
         for log in sorted(folder.glob("*.log")):

@@ -30,13 +30,14 @@ async def test_person_records_a_desktop_and_acts_as_its_owner(folder: Path, monk
         words = shlex.split((await desktops("env")).stdout.decode())
         return dict(word.split("=", 1) for word in words if "=" in word)
 
-    assert (await desktops("lock")).returncode == 3, "stop the desktop that you started by hand"
+    assert (await desktops("env")).returncode == 3, "stop the desktop that you started by hand"
     (folder / "passphrase").write_text("correct horse battery\n")
     home, unlocking = folder / "home", ("--passphrase-file", str(folder / "passphrase"))
     await typed(home, "init", *unlocking)
     monkeypatch.delenv("DISPLAY", raising=False)
     async with child([*COMMAND, "gnome"]) as desktop:
         session = await awaited("desktop", variables)
+        assert {"DISPLAY", "XAUTHORITY"} <= session.keys()
         assert b"already running" in (await desktops("gnome")).stderr
         async with program(home, "record", *unlocking, **session) as record:
             for words in (("agree",), ("type", "ls --color / >listing"), ("screenshot", str(folder / "screen.png"))):

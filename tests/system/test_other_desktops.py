@@ -1,4 +1,4 @@
-"""Lucid on real labwc, the compositor of Raspberry Pi OS, and on as much of KWin 6.3 as works without a GPU."""
+"""Lucid on real labwc, the compositor of Raspberry Pi OS, and on as much of KWin as works without a GPU."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -13,20 +13,19 @@ from node.sharing.input.devices import Devices, open_devices
 from pipeline.sources.portal import dialog, session
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
-from tests.desktops.desktop import MONITORS, Click, Desktop
-from tests.desktops.real.others import real_kwin, real_labwc
+from tests.desktops.desktop import BACKGROUND, MONITORS, Click, Desktop
+from tests.desktops.real.others import real_kwin, real_kwin_5, real_labwc
 from tests.node.sharing.test_portal_devices import ASCII, CLICK
 from tests.system.homes import typed
 from tests.system.test_desk import folder
-from tests.system.test_screen import near
+from tests.system.test_portal import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
+from tests.system.test_screen import CapturedStream, _ready, capture_during, near
 from tests.system.test_share_portal import home, no_network, unlocking
 from tests.system.waiting import awaited
 
-__all__ = ["folder", "home", "no_network"]
+__all__ = ["_ready", "folder", "home", "no_network", "user"]
 
 pytestmark = pytest.mark.long
-
-RED = (200, 30, 30)
 
 
 async def send(devices: Devices, *events: Sequence[Any]) -> None:
@@ -125,3 +124,58 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
                 await portal.call("RemoteDesktop", "NotifyPointerMotion", "a{sv}dd", {}, *step)
             await check_click_and_wheel(desktop, devices, 200, 300, step=10)  # GTK reports a distance here
             await check_clipboard(desktop, devices)
+
+
+async def test_window_of_kwin_5_is_recorded(user: User, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def restore_window(bus: Any, abilities: Any, _token: str, **_choices: bool) -> dialog.DesktopSession:
+        return await start_session(bus, abilities, await owner.window_token(), with_input=False, window=False)
+
+    async def act(film: CapturedStream) -> None:
+        await wait_for_picture(film, shows(BACKGROUND))
+        await owner.show(content)
+        picture = await wait_for_picture(film, shows(RED, 700, 100))
+        picture.save(tmp_path / "window.png")
+        assert picture.size == SMALL
+        assert shows(GREEN, 100, 100)(picture)
+        assert shows(RED, 100, 500)(picture)
+
+    content, start_session = Image.new("RGB", SMALL, RED), dialog.start_session
+    content.paste(GREEN, (0, 0, 400, 300))
+    monkeypatch.setattr(dialog, "start_session", restore_window)
+    async with user.at(real_kwin_5(SMALL)) as desktop:
+        owner: Any = desktop.owner
+        async with user.portal(window=True) as portal:
+            await capture_during("wayland-0", act, portal=portal)
+
+
+@pytest.mark.parametrize("monitor", [0, 1])
+async def test_guest_clicks_on_the_shared_monitor_of_kwin_5(monitor: int, user: User) -> None:
+    async def click() -> list[Click]:
+        await send(devices, ["m", 300, 400], *CLICK)
+        return desktop.clicks()
+
+    async with (
+        user.at(real_kwin_5(SMALL, 2)) as desktop,
+        user.portal(is_shared=True, monitor=str(monitor + 1)) as portal,
+        open_devices("wayland-0", portal=portal) as devices,
+    ):
+        assert [stream.name for stream in portal.streams] == [f"Virtual-{monitor}"]
+        portal.note_pictures([Rect(0, 0, *SMALL)])
+        assert (await awaited("click", click))[0] == Click(1, True, 300, 400, monitor)
+
+
+async def test_monitors_of_kwin_5_are_moved_and_switched_off(user: User) -> None:
+    async with user.at(real_kwin_5(SMALL, 2)) as desktop, user.portal(is_shared=True, monitor="2") as portal:
+        owner: Any = desktop.owner
+        await owner.arrange("output.Virtual-1.position.0,600")
+        await until(portal, lambda: portal.generation == 2)
+        assert portal.streams[0].position == (0, 600)
+        await owner.arrange("output.Virtual-0.disable")
+        await until(portal, lambda: portal.generation == 3)
+        # The portal closes the session with its last stream.
+        await owner.arrange("output.Virtual-0.enable", "output.Virtual-1.disable")
+        await until(portal, lambda: "Virtual-1 is" in portal.interruption or portal.ended.is_set())
+        assert not portal.ended.is_set(), portal.interruption
+        await owner.arrange("output.Virtual-1.enable")
+        await until(portal, lambda: not portal.interruption)
+        assert [stream.name for stream in portal.streams] == ["Virtual-1"]

@@ -1,4 +1,4 @@
-"""Capture through the desktop portal: on the fake GNOME, and in the `long` tier on the real one."""
+"""Capture through the desktop portal: on the fake GNOME, and in the `long` tier on all other desktops."""
 
 import stat
 import uuid
@@ -27,6 +27,7 @@ from pipeline.sources.x11.redaction import RedactionRules
 from tests.desktops.bus import BACKEND_NAME
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop
 from tests.desktops.fake import fake_gnome
+from tests.desktops.matrix import on_desktops
 from tests.desktops.real.gnome import real_gnome
 from tests.system.test_screen import CapturedStream, _ready, capture_during, decoded, near
 from tests.system.waiting import awaited, within
@@ -39,10 +40,6 @@ DISPLAY = "wayland-0"
 RED, GREEN, BLUE = (200, 30, 30), (30, 170, 60), (30, 60, 200)
 SMALL = (800, 600)
 Start = Callable[..., AbstractAsyncContextManager[Desktop]]
-
-on_both = pytest.mark.parametrize(
-    "start", [pytest.param(fake_gnome, id="fake"), pytest.param(real_gnome, id="real", marks=pytest.mark.long)]
-)
 
 
 class User:
@@ -107,7 +104,7 @@ def is_plain(picture: Image.Image, rect: Rect, colour: Colour) -> bool:
     return near(lowest, colour) and near(highest, colour)
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_monitors_of_different_scales_form_one_picture_with_zones_and_pointer(start: Start, user: User) -> None:
     async with user.at(start([SMALL, (1280, 720)])) as desktop:
         owner = desktop.owner
@@ -136,7 +133,7 @@ async def test_monitors_of_different_scales_form_one_picture_with_zones_and_poin
     assert film.missing == [], "a still screen sends nothing, which is no gap"
 
 
-@on_both
+@on_desktops(pytest.mark.long, lambda version: version.is_plasma)
 async def test_pointer_is_drawn_from_metadata_as_on_plasma(
     start: Start, user: User, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -150,13 +147,15 @@ async def test_pointer_is_drawn_from_metadata_as_on_plasma(
         return is_plain(picture, there, GREEN) and not is_plain(picture, here, GREEN)
 
     rects = Rect(200, 200, 240, 240), Rect(500, 400, 540, 440)
-    monkeypatch.setattr(dialog, "_PLASMA", BACKEND_NAME)
-    async with user.at(start([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
-        assert portal.abilities.pointer_mode == 4
-        await capture_during(DISPLAY, act, portal=portal)
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing():
+        if not desktop.version.is_plasma:
+            monkeypatch.setattr(dialog, "_PLASMA", BACKEND_NAME)
+        async with user.portal() as portal:
+            assert portal.abilities.pointer_mode == 4
+            await capture_during(DISPLAY, act, portal=portal)
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_picked_window_is_cropped_and_has_neither_input_nor_token(start: Start, user: User) -> None:
     async def act(film: CapturedStream) -> None:
         picture = await wait_for_picture(film, shows(WINDOW_COLOUR))
@@ -172,7 +171,7 @@ async def test_picked_window_is_cropped_and_has_neither_input_nor_token(start: S
     assert not user.home.portal.exists()
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_rotation_and_lock_are_gaps_and_the_stop_button_is_final(start: Start, user: User) -> None:
     async def act(film: CapturedStream) -> None:
         await owner.rotate()
@@ -195,9 +194,11 @@ async def test_rotation_and_lock_are_gaps_and_the_stop_button_is_final(start: St
         owner = desktop.owner
         async with user.portal(is_shared=True) as portal:
             film = await capture_during(DISPLAY, act, portal=portal)
-    assert (len(dialogs), portal.generation, portal.has_failed, portal.is_live) == (1, 3, False, False)
+    sessions = 2 if desktop.version.is_plasma else 3
+    assert (portal.generation, portal.has_failed, portal.is_live) == (sessions, False, False)
+    assert len(dialogs) == (1 if desktop.version.remembers_input else sessions)
     rotation, lock, stop = (gap for gap in film.gaps if gap.first >= film.fragments[0].first)
-    assert rotation.reason.startswith("the desktop stopped sending pictures")
+    assert rotation.reason.startswith(("the desktop stopped sending pictures", session.MOVED))
     assert lock.reason.startswith(LOCKED)
     assert stop.reason == STOPPED
     upright, turned, unlocked = film.epochs()
@@ -205,7 +206,7 @@ async def test_rotation_and_lock_are_gaps_and_the_stop_button_is_final(start: St
     assert (lock.first, lock.last) == (turned[-1].last, unlocked[0].first)
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_stop_is_final_even_if_the_frozen_stream_is_noticed_first(start: Start, user: User) -> None:
     async with user.at(start([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
         portal.interrupt("frozen")
@@ -214,8 +215,9 @@ async def test_stop_is_final_even_if_the_frozen_stream_is_noticed_first(start: S
         assert (portal.generation, portal.interruption) == (1, STOPPED)
 
 
-async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) -> None:
-    async with user.at(fake_gnome([SMALL])) as desktop, desktop.agreeing() as dialogs:
+@on_desktops(pytest.mark.long, real=False)
+async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(start: Start, user: User) -> None:
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing() as dialogs:
         owner: Any = desktop.owner
         async with user.portal(is_shared=True) as portal:
             assert await awaited("inhibitor", owner.inhibited) == [8]
@@ -224,7 +226,7 @@ async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) 
             await until(portal, lambda: not portal.is_live)
             assert portal.interruption == CRASHED
             await until(portal, lambda: portal.generation == 2)
-            assert (len(dialogs), await owner.open_sessions()) == (1, 1)
+            assert (len(dialogs), await owner.open_sessions()) == (1 if desktop.version.remembers_input else 2, 1)
             await owner.press_stop()
             await until(portal, portal.ended.is_set)
 
@@ -245,7 +247,7 @@ async def test_session_fails_after_three_refused_restarts(user: User, monkeypatc
     assert portal.interruption == "screen sharing could not be started again: out of order"
 
 
-@on_both
+@on_desktops(pytest.mark.long, lambda version: version.remembers_input and not version.is_plasma)
 async def test_consent_is_remembered_like_a_secret_until_a_monitor_is_off(start: Start, user: User) -> None:
     async def count_streams(**choices: Any) -> int:
         async with user.portal(is_shared=True, **choices) as portal:
@@ -265,7 +267,7 @@ async def test_consent_is_remembered_like_a_secret_until_a_monitor_is_off(start:
         assert (await count_streams(), len(dialogs)) == (1, 4)
 
 
-@on_both
+@on_desktops(pytest.mark.long, lambda version: "Registry" not in version.lacking)
 async def test_token_is_bound_to_the_application_id(start: Start, user: User) -> None:
     async with user.at(start([SMALL])) as desktop, desktop.agreeing() as dialogs:
         user.home.portal.mkdir()
@@ -274,7 +276,7 @@ async def test_token_is_bound_to_the_application_id(start: Start, user: User) ->
             assert (portal.devices, dialogs) == (InputDevices.KEYBOARD | InputDevices.POINTER, [])
 
 
-@on_both
+@on_desktops(pytest.mark.long, lambda version: not version.is_plasma)
 async def test_refused_interaction_is_not_remembered_and_can_be_asked_again(start: Start, user: User) -> None:
     async with user.at(start([SMALL])) as desktop, trio.open_nursery() as nursery:
         nursery.start_soon(lambda: desktop.owner.agree(interaction=False))
@@ -284,15 +286,18 @@ async def test_refused_interaction_is_not_remembered_and_can_be_asked_again(star
             assert not token_file(user.home, is_shared=True).exists()
             portal.ask_again()
             await desktop.owner.cancel()
+            if not desktop.version.remembers_input:
+                await desktop.owner.agree(interaction=False)
+                assert any("cannot restore" in message for message in user.told)
             await until(portal, lambda: portal.generation == 2 or portal.ended.is_set())
             assert (portal.interruption, portal.devices) == ("", InputDevices(0))
             portal.ask_again()
             await desktop.owner.agree()
             await until(portal, lambda: portal.devices)
-            assert token_file(user.home, is_shared=True).exists()
+            assert token_file(user.home, is_shared=True).exists() == desktop.version.remembers_input
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_monitor_is_chosen_among_the_shared_ones(start: Start, user: User) -> None:
     async with user.at(start([SMALL, SMALL])) as desktop, desktop.agreeing():
         assert "“HDMI-7” is not one of the shared monitors (1 Meta-0, 2 Meta-1)" in await user.refusal(monitor="HDMI-7")
@@ -301,7 +306,7 @@ async def test_monitor_is_chosen_among_the_shared_ones(start: Start, user: User)
                 assert [(stream.name, stream.position) for stream in portal.streams] == [("Meta-1", (800, 0))]
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_cancelled_and_unanswered_dialogs_and_a_lock_are_errors(
     start: Start, user: User, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -345,7 +350,7 @@ async def test_doctor_names_the_missing_part(lacking: str, codes: list[str], use
         assert await findings(user.home) == codes
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_doctor_is_content_once_the_owner_has_agreed(
     start: Start, user: User, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,8 +8,7 @@ import trio
 from PIL import Image
 
 from tests.desktops.contract import becomes
-from tests.desktops.fake import fake_gnome
-from tests.desktops.real.gnome import real_gnome
+from tests.desktops.matrix import on_desktops
 from tests.system.homes import typed
 from tests.system.test_desk import folder, program
 from tests.system.test_screen import near
@@ -23,9 +22,9 @@ pytestmark = pytest.mark.system
 RED = (200, 30, 30)
 
 
-@pytest.mark.parametrize("gnome", [fake_gnome, pytest.param(real_gnome, marks=pytest.mark.long)])
+@on_desktops(pytest.mark.long)
 async def test_pause_closes_the_session_and_resume_restores_it(
-    gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def journals() -> dict[Path, int]:
         return {file: file.stat().st_size for file in home.rglob("0-*.journal")}
@@ -37,7 +36,7 @@ async def test_pause_closes_the_session_and_resume_restores_it(
             await awaited("frame", lambda before=before: journals() != before)
 
     await typed(home, "init", *unlocking(home))
-    async with gnome([(800, 600)]) as desktop, desktop.agreeing() as dialogs:
+    async with start([(800, 600)]) as desktop, desktop.agreeing() as dialogs:
         desktop.enter(monkeypatch)
         async with program(home, "record", *unlocking(home)) as record:
             await wait_for_frames()

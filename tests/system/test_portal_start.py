@@ -13,7 +13,8 @@ from pipeline.session import SourceLostError
 from pipeline.sources.portal.session import LOCKED
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.desktops.desktop import Desktop
-from tests.system.test_portal import DISPLAY, SMALL, Start, User, on_both, user
+from tests.desktops.matrix import on_desktops
+from tests.system.test_portal import DISPLAY, SMALL, Start, User, user
 from tests.system.waiting import awaited
 
 __all__ = ["user"]
@@ -37,7 +38,7 @@ async def locked_at_start(start: Start, user: User) -> AsyncIterator[tuple[Deskt
         yield desktop, recorder, subject.sources[Stream.VIDEO]
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_lock_before_the_first_frame_is_a_gap(start: Start, user: User) -> None:
     send, receive = trio.open_memory_channel[Piece](math.inf)
     async with locked_at_start(start, user) as (desktop, recorder, video), send, trio.open_nursery() as nursery:
@@ -52,7 +53,7 @@ async def test_lock_before_the_first_frame_is_a_gap(start: Start, user: User) ->
     assert isinstance(frame, Fragment)
 
 
-@on_both
+@on_desktops(pytest.mark.long)
 async def test_recording_that_is_stopped_without_a_frame_is_incomplete(start: Start, user: User) -> None:
     send, _receive = trio.open_memory_channel[Piece](math.inf)
     async with locked_at_start(start, user) as (_, recorder, video):

@@ -1,5 +1,6 @@
 """Consent and the choice of monitors on each version of the desktop portal."""
 
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,14 +16,16 @@ from pipeline.sources.portal.session import STOPPED, PortalSession
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.redaction import RedactionRules
 from tests.desktops.fake import fake_gnome
-from tests.desktops.fake.versions import VERSIONS
 from tests.desktops.real.gnome import real_gnome
+from tests.desktops.versions import VERSIONS
 from tests.system.test_portal import DISPLAY, GREEN, SMALL, Start, User, shows, until, user, wait_for_picture
 from tests.system.test_screen import CapturedStream, _ready, capture_during
 
 __all__ = ["_ready", "user"]
 
 pytestmark = pytest.mark.system
+
+PLASMAS = [name for name, version in VERSIONS.items() if version.is_plasma]
 
 
 @pytest.fixture(autouse=True)
@@ -42,7 +45,13 @@ async def restart(portal: PortalSession) -> None:
     assert not portal.interruption
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+def versions(*usual: str, among: Iterable[str] = VERSIONS) -> pytest.MarkDecorator:
+    """Run a test on some versions in its own tier, and on the rest in the long one."""
+    rows = [pytest.param(name, marks=() if name in usual else pytest.mark.long) for name in among]
+    return pytest.mark.parametrize("version", rows)
+
+
+@versions("GNOME 43", "GNOME 50", "Plasma 5.27.5", "Plasma 6.7")
 async def test_consent_is_remembered_and_only_chosen_monitors_are_shown(version: str, user: User) -> None:
     async with user.at(fake_gnome([SMALL] * 3, version=version)) as desktop, desktop.agreeing() as dialogs:
         owner: Any = desktop.owner
@@ -65,13 +74,14 @@ async def test_consent_is_remembered_and_only_chosen_monitors_are_shown(version:
         assert len(dialogs) == ("tokens" in VERSIONS[version].lacking)
 
 
-async def test_picture_on_plasma_has_only_the_chosen_monitor_and_its_zones(user: User) -> None:
+@versions("Plasma 6.3")
+async def test_picture_has_only_the_chosen_monitor_and_its_zones(version: str, user: User) -> None:
     async def act(film: CapturedStream) -> None:
         picture = await wait_for_picture(film, shows(GREEN))
         assert picture.size == SMALL
         assert picture.crop((404, 104, 496, 196)).convert("HSV").getextrema()[1][1] < 60, "zones are grey"
 
-    async with user.at(fake_gnome([SMALL] * 2, version="Plasma 6.3")) as desktop, desktop.agreeing():
+    async with user.at(fake_gnome([SMALL] * 2, version=version)) as desktop, desktop.agreeing():
         owner: Any = desktop.owner
         await owner.keep_private(0)
         await owner.show(GREEN, 1)
@@ -88,8 +98,11 @@ def test_region_in_the_corner_of_a_monitor_is_not_taken_for_it(monkeypatch: pyte
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
-async def test_plasma_asks_when_another_monitor_takes_the_place_of_the_chosen_one(is_shared: bool, user: User) -> None:
-    async with user.at(fake_gnome([SMALL] * 3, version="Plasma 6.3")) as desktop, desktop.agreeing():
+@versions("Plasma 6.3")
+async def test_owner_is_asked_when_another_monitor_takes_the_place_of_the_chosen_one(
+    version: str, is_shared: bool, user: User
+) -> None:
+    async with user.at(fake_gnome([SMALL] * 3, version=version)) as desktop, desktop.agreeing():
         owner: Any = desktop.owner
         await owner.keep_private(1, 2)
         async with user.portal(is_shared=is_shared) as portal:
@@ -101,6 +114,53 @@ async def test_plasma_asks_when_another_monitor_takes_the_place_of_the_chosen_on
         await owner.switch(2, on=False)
         async with user.portal(is_shared=is_shared) as portal:
             assert shown(portal) == ["Meta-0"]
+
+
+@versions("Plasma 6.3")
+@pytest.mark.parametrize("is_shared", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_unplugged_monitor_is_a_gap_until_the_owner_answers(version: str, is_shared: bool, user: User) -> None:
+    async def act(film: CapturedStream) -> None:
+        await desktop.owner.switch(1, on=True)
+        await desktop.owner.switch(0, on=False)
+        await until(portal, lambda: session.ASKING in portal.interruption or portal.ended.is_set())
+        assert not portal.ended.is_set(), portal.interruption
+        await film.until(lambda: any(session.ASKING in reason for reason in film.missing))
+        async with desktop.agreeing():
+            await wait_for_picture(film, shows(GREEN))
+
+    async with user.at(fake_gnome([SMALL] * 2, version=version)) as desktop, trio.open_nursery() as nursery:
+        await desktop.owner.show(GREEN, 1)
+        await desktop.owner.switch(1, on=False)
+        nursery.start_soon(desktop.owner.agree)
+        async with user.portal(is_shared=is_shared) as portal:
+            film = await capture_during(DISPLAY, act, portal=portal)
+    assert film.gaps
+    assert not [gap for gap in film.gaps if STOPPED in gap.reason]
+
+
+@versions("Plasma 6.3")
+async def test_session_waits_for_the_monitor_that_the_owner_named(version: str, user: User) -> None:
+    async with user.at(fake_gnome([SMALL] * 2, version=version)) as desktop, desktop.agreeing() as dialogs:
+        async with user.portal(is_shared=True, monitor="2") as portal:
+            await desktop.owner.switch(1, on=False)
+            portal.interrupt("frozen")
+            await until(portal, lambda: "Meta-1 is" in portal.interruption or portal.ended.is_set())
+            assert (portal.ended.is_set(), len(dialogs)) == (False, 1)
+            await desktop.owner.switch(1, on=True)
+            await until(portal, lambda: portal.generation == 2)
+            assert shown(portal) == ["Meta-1"]
+
+
+@versions("Plasma 6.3", among=PLASMAS)
+async def test_plasma_is_watched_for_changes_that_leave_its_streams_running(version: str, user: User) -> None:
+    async with user.at(fake_gnome([SMALL] * 2, version=version)) as desktop, desktop.agreeing():
+        async with user.portal(is_shared=True, monitor="2") as portal:
+            await desktop.owner.set_scale(2)
+            await until(portal, lambda: portal.generation == 2)
+            assert portal.streams[0].position == (400, 0)
+            await desktop.owner.press_stop()
+            await until(portal, lambda: portal.generation == 3 or portal.ended.is_set())
+            assert portal.interruption == STOPPED
 
 
 async def test_unidentified_streams_are_never_guessed(user: User, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from pipeline.child import Child, child
 from pipeline.sources.portal.session import LOCKED, STOPPED
 from tests.desktops.desktop import BACKGROUND, WINDOW_SIZE
 from tests.desktops.fake import fake_gnome
-from tests.desktops.real.gnome import real_gnome
+from tests.desktops.matrix import on_desktops
 from tests.system.crash import answer, lucid
 from tests.system.test_portal import SMALL, Start
 from tests.system.test_record import home
@@ -59,9 +59,7 @@ async def blind_spots(home: Path) -> set[str]:
     return {line["source"] for line in lines if "source" in line}
 
 
-@pytest.mark.parametrize(
-    "start", [pytest.param(fake_gnome, id="fake"), pytest.param(real_gnome, id="real", marks=pytest.mark.long)]
-)
+@on_desktops(pytest.mark.long)
 async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_spots(
     start: Start, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,4 +1,4 @@
-"""`lucid-node share` on GNOME, fake and real, with a guest who connects to the session's socket as the daemon does."""
+"""`lucid-node share` through the portal, with a guest who connects to the session's socket as the daemon does."""
 
 import json
 import struct
@@ -30,7 +30,8 @@ from pipeline.sources.portal.session import ASKING, EXTENDING, LOCKED, STOPPED
 from pipeline.sources.x11.display import open_display
 from tests.desktops.desktop import WINDOW_SIZE, Desktop
 from tests.desktops.fake import fake_gnome
-from tests.node.sharing.test_portal_devices import CLICK, GNOMES
+from tests.desktops.matrix import on_desktops
+from tests.node.sharing.test_portal_devices import CLICK
 from tests.node.tor.road import no_network
 from tests.system.homes import typed
 from tests.system.test_desk import Program, folder, program
@@ -149,11 +150,11 @@ async def check_prompt(desktop: Desktop, guest: SocketGuest) -> None:
     await guest.may_use("keyboard", "mouse", "paste")
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
+@on_desktops(pytest.mark.long, lambda version: "Clipboard" not in version.lacking and not version.is_plasma)
 async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live(
-    gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with gnome(SMALL) as desktop, AsyncExitStack() as stack:
+    async with start(SMALL) as desktop, AsyncExitStack() as stack:
         desktop.enter(monkeypatch)
         owner = desktop.owner
         words = "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)
@@ -190,6 +191,36 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
     events = [json.loads(line) for line in trail.read_text().splitlines()]
     counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
     assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 1}
+
+
+@pytest.mark.long
+@on_desktops(pytest.mark.long, real=False)
+async def test_guest_works_on_the_chosen_monitor_before_and_after_a_lock(
+    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def check_input() -> None:
+        await guest.may_use("keyboard", "mouse")
+        await guest.play(["m", 300, 400], *CLICK, ["t", "Hello"])
+        await awaited("text", lambda: desktop.typed() == "Hello")
+        assert desktop.clicks() == [(1, True, 300, 400, 1), (1, False, 300, 400, 1)]
+        desktop.forget_input()
+
+    async with start(SMALL * 2) as desktop, desktop.agreeing():
+        desktop.enter(monkeypatch)
+        await desktop.owner.keep_private(0)
+        async with (
+            program(home, "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)) as share,
+            visiting(home, await share.until("http://")) as guest,
+        ):
+            await awaited("frame", lambda: Kind.FRAME in guest.newest)
+            await check_input()
+            await desktop.owner.lock()
+            await guest.is_blocked(LOCKED)
+            await guest.play(*CLICK, ["t", "blind"])
+            await desktop.owner.unlock()
+            await check_input()
+            await desktop.owner.press_stop()
+            assert await share.wait() == 0
 
 
 async def notified(desktop: Desktop, ending: str) -> None:
@@ -268,9 +299,9 @@ async def check_view_only(home: Path, share: Program, size: tuple[int, int]) -> 
         assert await share.interrupt() == 0
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
-async def test_picked_window_is_view_only(gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with gnome() as desktop:
+@on_desktops(pytest.mark.long)
+async def test_picked_window_is_view_only(start: Any, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with start() as desktop:
         desktop.enter(monkeypatch)
         await desktop.owner.open_window()
         async with program(home, "share", "--window", *unlocking(home)) as share:

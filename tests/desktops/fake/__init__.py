@@ -15,7 +15,7 @@ from typing import Any
 from pipeline.child import child
 from tests.desktops.bus import PRIVATE_BUS, Bus, open_bus, path_of
 from tests.desktops.desktop import MONITORS, Desktop, Size, session_folder, session_variables, with_variables
-from tests.desktops.fake.versions import DEFAULT, VERSIONS
+from tests.desktops.versions import DEFAULT, VERSIONS
 from tests.system.waiting import awaited, within
 
 CONTROL = "org.lucid.FakeDesktop"
@@ -36,13 +36,6 @@ PARTS = frozenset(
     }
 )
 """What a fake desktop can lack."""
-
-_WIREPLUMBER = {
-    "main.lua.d/90-enable-all.lua": 'load_module("metadata")\ndefault_access.enable()\n',  # no sound cards or cameras
-    "bluetooth.lua.d/90-enable-all.lua": "",  # Bluetooth would end WirePlumber where logind is missing
-    "wireplumber.conf.d/test.conf": "wireplumber.profiles = { main = { hardware.audio = disabled, "
-    "hardware.bluetooth = disabled, hardware.video-capture = disabled } }\n",  # the same for version 0.5
-}
 
 
 class _RemoteOwner:
@@ -78,9 +71,6 @@ async def fake_gnome(
             "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={runtime}/no-system-bus",
             "PYTHONPATH": str(Path(__file__).parents[3]),
         }
-        for name, text in _WIREPLUMBER.items():
-            (file := folder / "home/.config/wireplumber" / name).parent.mkdir(parents=True)
-            file.write_text(text)
         (folder / "bus.conf").write_text(PRIVATE_BUS.format(socket=runtime / "bus"))
         async with AsyncExitStack() as stack:
 
@@ -98,4 +88,4 @@ async def fake_gnome(
                 await start("wireplumber", "wireplumber")
             bus = await stack.enter_async_context(open_bus(env["DBUS_SESSION_BUS_ADDRESS"]))
             await awaited("fake shell", lambda: bus.has(CONTROL))
-            yield Desktop(folder, env, _RemoteOwner(bus))
+            yield Desktop(folder, env, _RemoteOwner(bus), VERSIONS[version])

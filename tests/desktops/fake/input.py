@@ -52,8 +52,12 @@ class Input:
         sizes = [cast.geometry[2] if cast.geometry else cast.producer.size for cast in session.casts]
         if not any(0 <= x < width and 0 <= y < height for width, height in sizes):
             raise CallError(FAILED, "Invalid position")
+        version = self._portal.version
+        node = session.casts[-1].node if version.points_at_last_stream else node
         for cast in session.casts:
-            if cast.node == node and cast.monitor:
+            if cast.node == node and cast.geometry and version.is_plasma:
+                self._shell.move_pointer(cast.geometry[1] + x, y)
+            elif cast.node == node and cast.monitor:
                 self._shell.move_pointer(cast.monitor.x + x / cast.monitor.scale, y / cast.monitor.scale)
 
     def _button(self, session: Session, code: int, state: int) -> None:
@@ -65,7 +69,8 @@ class Input:
 
     def _scroll_steps(self, _session: Session, axis: int, steps: int) -> None:
         if axis in {0, 1}:
-            self._shell.log("scroll", *((steps, 0) if axis else (0, steps)))
+            amount = steps / _PIXELS_PER_STEP if self._portal.version.is_plasma else steps
+            self._shell.log("scroll", *((amount, 0) if axis else (0, amount)))
 
     def _keycode(self, session: Session, code: int, state: int) -> None:
         self._key(session, code + _EVDEV_OFFSET, bool(state))

@@ -16,7 +16,6 @@ from tests.desktops.fake.session import KEYBOARD, MONITOR, POINTER, WINDOW, Cons
 from tests.desktops.fake.shell import Selection, notify
 from tests.desktops.service import Service
 
-SCREEN_SAVER = "org.gnome.ScreenSaver"
 _INPUT_SOURCES = "org.gnome.desktop.input-sources"
 
 
@@ -31,7 +30,7 @@ class FakeOwner:
         self._portal, self._input, self._service, self._shell = portal, portal_input, shell_service, portal.shell
         self._private: tuple[int, ...] = ()
         self._sources = {"sources": ("a(ss)", [("xkb", "us")]), "mru-sources": ("a(ss)", [])}
-        shell_service.offer(f"{SCREEN_SAVER}.GetActive", "", "b", lambda _: self._shell.is_locked)
+        shell_service.offer(f"{portal.version.screen_saver}.GetActive", "", "b", lambda _: self._shell.is_locked)
         portal.describe("Settings", version=2)
         portal.offer("Settings.ReadAll", "as", "a{sa{sv}}", lambda *_: {_INPUT_SOURCES: self._sources})
 
@@ -66,7 +65,8 @@ class FakeOwner:
 
     async def lock(self) -> None:
         self._set_locked(True)
-        self._portal.close_started()
+        if not self._portal.version.is_plasma:
+            self._portal.close_started()
 
     async def unlock(self) -> None:
         self._set_locked(False)
@@ -172,4 +172,5 @@ class FakeOwner:
 
     def _set_locked(self, is_locked: bool) -> None:
         self._shell.is_locked = is_locked
-        self._service.emit(path_of(SCREEN_SAVER), f"{SCREEN_SAVER}.ActiveChanged", "b", is_locked)
+        name = self._portal.version.screen_saver
+        self._service.emit(path_of(name), f"{name}.ActiveChanged", "b", is_locked)

@@ -22,8 +22,8 @@ from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE
 from tests.desktops.fake.producer import Producer
 from tests.desktops.fake.session import ALL_DEVICES, MONITOR, WINDOW, Cast, Consent, Session
 from tests.desktops.fake.shell import Monitor, Shell
-from tests.desktops.fake.versions import Version
 from tests.desktops.service import ACCESS_DENIED, FAILED, UNKNOWN_METHOD, Call, CallError, Service, Variants
+from tests.desktops.versions import Version
 
 PORTAL_FAILED = "org.freedesktop.portal.Error.Failed"
 INVALID_ARGUMENT = "org.freedesktop.portal.Error.InvalidArgument"
@@ -63,7 +63,7 @@ class Portal:
         self.has_crashed = self._is_backend_down = False
         self._app_ids = dict[str, str]()
         self._requests = dict[str, tuple[str, trio.CancelScope]]()
-        shell.on.monitors.append(self._freeze_moved_streams)
+        shell.on.monitors.append(self._follow_monitors_as_plasma if version.is_plasma else self._freeze_moved_streams)
         shell.on.picture.append(partial(self._tell_producers, Producer.repaint))
         shell.on.pointer.append(partial(self._tell_producers, Producer.pointer_moved))
         service.offer(f"{PORTAL}Session.Close", "", "", self._close_session)
@@ -376,12 +376,20 @@ class Portal:
         for cast in self._casts():
             tell(cast.producer)
 
+    def _follow_monitors_as_plasma(self) -> None:
+        for session in tuple(self.sessions.values()):
+            for cast in session.casts:
+                if cast.monitor and not (cast.monitor.is_on and cast.monitor.pixels == cast.producer.size):
+                    cast.producer.freeze()
+            if session.casts and all(cast.monitor and not cast.monitor.is_on for cast in session.casts):
+                self.close(session, announce=True)
+
     def _freeze_moved_streams(self) -> None:
         for session in tuple(self.sessions.values()):
             for cast in session.casts:
                 if not cast.monitor or cast.monitor.geometry == cast.geometry:
                     cast.producer.repaint()
-                elif self.version.closes_on_monitor_change or not (session.is_remote_desktop or self.version.is_plasma):
+                elif self.version.closes_on_monitor_change or not session.is_remote_desktop:
                     self.close(session, announce=True)
                     break
                 else:

@@ -14,12 +14,12 @@ from tests.desktops.desktop import Size
 from tests.desktops.fake import CONTROL, notifications
 from tests.desktops.fake.clipboard import Clipboard
 from tests.desktops.fake.input import Input
-from tests.desktops.fake.owner import SCREEN_SAVER, FakeOwner
+from tests.desktops.fake.owner import FakeOwner
 from tests.desktops.fake.portal import Portal
 from tests.desktops.fake.shell import Shell
-from tests.desktops.fake.versions import VERSIONS
 from tests.desktops.fake.wayland import serve_wayland
 from tests.desktops.service import FAILED, Call, CallError, Service
+from tests.desktops.versions import VERSIONS
 
 
 async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str], version: str) -> None:
@@ -54,7 +54,7 @@ async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str],
         for part, service, name in (
             ("portal", backend, portal.version.bus_name),
             ("portal", portal_service, PORTAL_NAME),
-            ("ScreenSaver", shell_service, SCREEN_SAVER),
+            ("ScreenSaver", shell_service, portal.version.screen_saver),
             ("notifications", shell_service, notifications.NAME),
         ):
             if part not in lacking:

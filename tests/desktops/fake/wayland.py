@@ -51,7 +51,7 @@ class _Client:
                 self._send(1, 1, numbers[0])
             case "wl_display", 1:
                 self._objects[numbers[0]] = "wl_registry"
-                for name, (interface, version) in self._globals().items():
+                for name, (interface, version) in self._globals(self._shell.lit).items():
                     self._send(numbers[0], 0, name, interface, version)
             case "wl_registry", 0:
                 self._bind(numbers[0], *numbers[-2:])
@@ -69,13 +69,12 @@ class _Client:
             case None, _:
                 self._send(1, 0, 1, 0, f"invalid object {target}")
 
-    def _globals(self) -> dict[int, tuple[str, int]]:
-        return _GLOBALS | {
-            _FIRST_OUTPUT + monitor.number: ("wl_output", self._output_version) for monitor in self._shell.lit
-        }
+    def _globals(self, monitors: list[Monitor]) -> dict[int, tuple[str, int]]:
+        return _GLOBALS | {_FIRST_OUTPUT + monitor.number: ("wl_output", self._output_version) for monitor in monitors}
 
     def _bind(self, name: int, version: int, new: int) -> None:
-        interface, highest = self._globals().get(name, ("", 0))
+        # A client may not yet know that a monitor is gone, so compositors let it bind one.
+        interface, highest = self._globals(self._shell.monitors).get(name, ("", 0))
         if not 0 < version <= highest:
             self._send(1, 0, 1, 0, f"invalid version for global {interface} ({name})")
             return

@@ -311,8 +311,10 @@ class GnomeOwner:
 
 
 @asynccontextmanager
-async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool = True) -> AsyncIterator[Desktop]:
-    """Start GNOME Shell with its portal.
+async def real_gnome(
+    monitors: Sequence[Size] = MONITORS, *, application: bool = True, xwayland: bool = False
+) -> AsyncIterator[Desktop]:
+    """Start GNOME Shell with its portal. With `xwayland`, the variables include DISPLAY and XAUTHORITY.
 
     The shell runs in its unsafe mode, which the owner needs. That also opens interfaces that a real desktop refuses,
     such as org.gnome.Shell.Introspect.
@@ -323,7 +325,8 @@ async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool =
         await session.stack.enter_async_context(login_services(session.system_bus))
         await session.start_pipewire()
         sizes = [f"--virtual-monitor={width}x{height}" for width, height in monitors]
-        await session.start("shell", "gnome-shell", "--headless", "--wayland", "--no-x11", "--unsafe-mode", *sizes)
+        x11 = () if xwayland else ("--no-x11",)
+        await session.start("shell", "gnome-shell", "--headless", "--wayland", "--unsafe-mode", *x11, *sizes)
         await session.ready("shell", lambda: b"GNOME Shell started" in (session.folder / "shell.log").read_bytes())
         owner = GnomeOwner(session, len(monitors))
         await owner.evaluate(_PLUG_IN)
@@ -335,4 +338,10 @@ async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool =
             await session.start_application()
             await awaited("focused application", session.has_focus)
             await awaited("window on each monitor", lambda: owner.evaluate(_REFIT))
-        yield Desktop(session.folder, session.env, owner)
+        env = dict(session.env)
+        if xwayland:
+            env |= {
+                "DISPLAY": session.export_display(),
+                "XAUTHORITY": await owner.evaluate("GLib.getenv('XAUTHORITY')"),
+            }
+        yield Desktop(session.folder, env, owner)

@@ -1,15 +1,18 @@
-"""labwc, the compositor of Raspberry Pi OS, and KWin 6.3. Their owners can only show, copy and paste."""
+"""labwc, the compositor of Raspberry Pi OS, and KWin. Their owners can only show, copy and paste."""
 
+import struct
 import subprocess
+import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 from PIL import Image
 
-from tests.desktops.desktop import MONITORS, TEXT, Colour, Desktop
+from tests.desktops.desktop import MONITORS, TEXT, Colour, Desktop, Size
+from tests.desktops.real.root import DEBIAN_12
 from tests.desktops.real.session import RootSession, root_session
-from tests.reservations import free_display
+from tests.desktops.versions import VERSIONS
+from tests.system.waiting import awaited
 
 
 class PlainOwner:
@@ -29,6 +32,32 @@ class PlainOwner:
             return None
 
 
+class Plasma5Owner(PlainOwner):
+    async def arrange(self, *changes: str) -> None:
+        """Begin to change the monitors. kscreen-doctor may never exit once its own monitor is switched off."""
+        await self.session.start("kscreen", "kscreen-doctor", *changes)
+
+    async def window_token(self) -> str:
+        """Return a restore token for the application's window. The portal's dialog would need all of Plasma.
+
+        Source: xdg-desktop-portal-kde 5.27's screencast.cpp, which stores a QVariantMap in QDataStream's format.
+        """
+
+        async def find_windows() -> list[str]:
+            member = "org.kde.krunner1.Match"
+            (matches,) = await self.session.bus.call("org.kde.KWin", "/WindowsRunner", member, "s", self._connector)
+            return [match[0].partition("_")[2] for match in matches]
+
+        def string(text: str) -> bytes:
+            return struct.pack(">I", 2 * len(text)) + text.encode("utf-16-be")
+
+        window, *_ = await awaited("window", find_windows)
+        one, string_list, token = struct.pack(">I", 1), struct.pack(">I?", 11, False), str(uuid.uuid4())
+        payload = one + string("windows") + string_list + one + string(window)
+        await self.session.permit("screencast", token, "", ("(suv)", ("KDE", 1, ("ay", payload))))
+        return token
+
+
 @asynccontextmanager
 async def real_labwc(*, xwayland: bool) -> AsyncIterator[Desktop]:
     """Start labwc. With `xwayland`, the variables include DISPLAY, as they do on Raspberry Pi OS."""
@@ -37,33 +66,44 @@ async def real_labwc(*, xwayland: bool) -> AsyncIterator[Desktop]:
         await session.start("labwc", "labwc", **headless)
         await session.ready("labwc", (session.folder / "runtime/wayland-0").exists)
         await session.start_application()
-        env = dict(session.env)
-        if xwayland:  # the session has its own /tmp, in which Xwayland is always display 0
-            link = Path(f"/tmp/.X11-unix/X{(number := free_display())}")
-            link.parent.mkdir(0o1777, exist_ok=True)
-            link.symlink_to(session.folder / "x11/X0")
-            session.stack.callback(link.unlink)
-            env["DISPLAY"] = f":{number}"
+        env = session.env | ({"DISPLAY": session.export_display()} if xwayland else {})
         yield Desktop(session.folder, env, PlainOwner(session, "HEADLESS-1"))
+
+
+async def _start_plasma(session: RootSession, size: Size, monitors: int = 1, **variables: str) -> None:
+    """Start KWin and KDE's portal. The keyboard has a US layout, which is active, and a German one."""
+    await session.start_pipewire()
+    (settings := session.folder / "home/.config").mkdir(exist_ok=True)
+    (settings / "kxkbrc").write_text("[Layout]\nUse=true\nLayoutList=us,de\n")
+    screen = f"--width={size[0]}", f"--height={size[1]}", f"--output-count={monitors}"
+    options = "--virtual", "--no-lockscreen", "--socket=wayland-0", *screen
+    await session.start("kwin", "kwin_wayland", *options, KWIN_WAYLAND_NO_PERMISSION_CHECKS="1", **variables)
+    await session.ready("kwin", lambda: session.bus.has("org.kde.KWin"))
+    await session.ready("kwin", (session.folder / "runtime/wayland-0").exists)
+    await session.start_portal("kde")
+    await session.start_application()
 
 
 @asynccontextmanager
 async def real_kwin(app_id: str) -> AsyncIterator[Desktop]:
-    """Start KWin with KDE's portal, which lets this application control the desktop without a dialog.
+    """Start KWin 6.3, whose portal lets this application control the desktop without a dialog.
 
-    The keyboard has a US layout, which is active, and a German one.
-    Without a GPU, KWin draws with QPainter and cannot send pictures.
+    It sends no pictures: they need OpenGL (screencaststream.cpp), which each of its back ends offers only with a DRM
+    device (`supportedCompositors`).
     """
     async with root_session("KDE") as session:
-        await session.start_pipewire()
-        (settings := session.folder / "home/.config").mkdir(exist_ok=True)
-        (settings / "kxkbrc").write_text("[Layout]\nUse=true\nLayoutList=us,de\n")
-        (width, height), unchecked = MONITORS[0], {"KWIN_WAYLAND_NO_PERMISSION_CHECKS": "1"}
-        options = "--virtual", "--no-lockscreen", "--socket=wayland-0", f"--width={width}", f"--height={height}"
-        await session.start("kwin", "kwin_wayland", *options, **unchecked)
-        await session.ready("kwin", lambda: session.bus.has("org.kde.KWin"))
-        await session.ready("kwin", (session.folder / "runtime/wayland-0").exists)
-        await session.start_portal("kde")
+        await _start_plasma(session, MONITORS[0])
         await session.permit("kde-authorized", "remote-desktop", app_id, ("s", ""))
-        await session.start_application()
-        yield Desktop(session.folder, session.env, PlainOwner(session, "Virtual-0"))
+        yield Desktop(session.folder, session.env, PlainOwner(session, "Virtual-0"), VERSIONS["Plasma 6.3"])
+
+
+@asynccontextmanager
+async def real_kwin_5(size: Size, monitors: int = 1) -> AsyncIterator[Desktop]:
+    """Start Debian 12's KWin 5.27.5, which runs OpenGL in software, and so starts streams.
+
+    Only those of windows have pictures, because a virtual monitor never announces a frame (`outputChange`).
+    Its portal shows no dialog for remote control to a program without an application ID.
+    """
+    async with root_session("KDE", DEBIAN_12) as session:
+        await _start_plasma(session, size, monitors, KWIN_COMPOSE="O2")
+        yield Desktop(session.folder, session.env, Plasma5Owner(session, "Virtual-0"), VERSIONS["Plasma 5.27.5"])

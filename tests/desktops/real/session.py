@@ -13,7 +13,8 @@ from PIL import Image
 from pipeline.child import Child, child
 from tests.desktops.bus import PORTAL_NAME, PRIVATE_BUS, Bus, open_bus, path_of
 from tests.desktops.desktop import BACKGROUND, Colour, session_folder, session_variables, with_variables
-from tests.desktops.real.root import find_root
+from tests.desktops.real.root import DEBIAN_13, find_root
+from tests.reservations import free_display
 from tests.system.waiting import awaited
 
 APPLICATION = "org.lucid.TestApplication"
@@ -110,6 +111,14 @@ class RootSession:
         await self.start("application", "python3", "-I", script, str(self.folder / "input.log"), colour)
         await self.ready("application", lambda: self.bus.has(APPLICATION))
 
+    def export_display(self) -> str:
+        """Return a name for Xwayland's display outside the session, in whose own /tmp it is always display 0."""
+        link = Path(f"/tmp/.X11-unix/X{(number := free_display())}")
+        link.parent.mkdir(0o1777, exist_ok=True)
+        link.symlink_to(self.folder / "x11/X0")
+        self.stack.callback(link.unlink)
+        return f":{number}"
+
     async def has_focus(self) -> bool:
         return (await self.tell_application("HasFocus"))[0]
 
@@ -129,8 +138,8 @@ def _end_group(leader: int) -> None:
 
 
 @asynccontextmanager
-async def root_session(desktop: str) -> AsyncIterator[RootSession]:
-    root = find_root()
+async def root_session(desktop: str, suite: str = DEBIAN_13) -> AsyncIterator[RootSession]:
+    root = find_root(suite)
     with session_folder() as folder:
         async with AsyncExitStack() as stack:
             session = RootSession(root, folder, desktop, stack)

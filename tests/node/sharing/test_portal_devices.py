@@ -1,4 +1,4 @@
-"""Guests' input and the clipboard through the desktop portal, on the fake GNOME and, in the long tier, the real one.
+"""Guests' input and the clipboard through the desktop portal, on the fake GNOME and, in the long tier, the others.
 
 No screen process runs here, so the tests say where the pictures are. tests/system/test_share_portal.py has the rest.
 """
@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pytest
@@ -20,18 +21,15 @@ from node.sharing.input.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOW
 from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
+from pipeline.sources.wayland import list_connectors
 from tests.desktops.desktop import Click, Desktop, Size
 from tests.desktops.fake import fake_gnome
-from tests.desktops.real.gnome import real_gnome
+from tests.desktops.matrix import on_desktops
 from tests.system.waiting import awaited
 
 CLICK = ["b", 1, True, ""], ["b", 1, False, ""]
 ASCII = "".join(map(chr, range(32, 127)))
 ONE = ((1280, 720),)
-GNOMES = [
-    pytest.param(fake_gnome, id="fake", marks=pytest.mark.component),
-    pytest.param(real_gnome, id="real", marks=pytest.mark.long),
-]
 
 
 @dataclass
@@ -69,7 +67,8 @@ async def sharing(
     def count(kind: str, what: str, *, held: bool = False) -> None:
         counted[kind, what + "+" * held] += 1
 
-    options = PortalOptions(desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True)
+    connectors = partial(trio.to_thread.run_sync, list_connectors, desktop.env["WAYLAND_DISPLAY"])
+    options = PortalOptions(desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True, connectors=connectors)
     async with (
         desktop.agreeing(),
         open_portal(options) as portal,
@@ -79,11 +78,11 @@ async def sharing(
         yield Stage(desktop, portal, devices, counted)
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
+@on_desktops(pytest.mark.long, lambda version: not version.is_plasma)
 async def test_characters_are_typed_in_the_active_layout_or_reported(
-    gnome: Any, monkeypatch: pytest.MonkeyPatch
+    start: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+    async with start() as desktop, sharing(desktop, monkeypatch) as stage:
         injector = stage.devices.injector
         await stage.check_typing(ASCII + "\n")
         assert stage.counted == {("key", "char"): len(ASCII), ("key", "enter"): 1, ("key", "edit"): 1}
@@ -130,10 +129,10 @@ def test_active_layout_follows_from_gnomes_settings(settings: dict[str, Any], ex
     assert layout_in_settings(settings, has_ibus=True) == expected
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
-async def test_pointer_reaches_every_pixel_of_scaled_monitors(gnome: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+@on_desktops(pytest.mark.long)
+async def test_pointer_reaches_every_pixel_of_scaled_monitors(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monitors = (1280, 720), (1280, 720)
-    async with gnome(monitors) as desktop:
+    async with start(monitors) as desktop:
         await desktop.owner.set_scale(1.25, 1)
         async with sharing(desktop, monkeypatch, monitors) as stage:
             listed = stage.devices.injector.monitors()
@@ -164,9 +163,9 @@ async def test_pointer_reaches_every_pixel_of_scaled_monitors(gnome: Any, monkey
             assert buttons == {"1": 4, "2": 1, "3": 1, "4": 1, "5": 3, "7": 2}
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
-async def test_input_stops_with_the_picture_even_within_a_message(gnome: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+@on_desktops(pytest.mark.long)
+async def test_input_stops_with_the_picture_even_within_a_message(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with start() as desktop, sharing(desktop, monkeypatch) as stage:
         portal, injector = stage.portal, stage.devices.injector
 
         def allowed(_right: str) -> bool:
@@ -200,13 +199,13 @@ async def test_refused_event_is_repeated_and_never_misplaces_a_click(monkeypatch
         assert stage.devices.injector.lost_keys == (1, REFUSED)
 
 
-@pytest.mark.parametrize("gnome", GNOMES)
+@on_desktops(pytest.mark.long, lambda version: "Clipboard" not in version.lacking)
 async def test_clipboard_works_both_ways_and_never_reads_its_own_offer(
-    gnome: Any, monkeypatch: pytest.MonkeyPatch
+    start: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     news, picture = list[object](), b"\x89PNG" + bytes(300_000)
     may_leave = False
-    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage, trio.open_nursery() as nursery:
+    async with start() as desktop, sharing(desktop, monkeypatch) as stage, trio.open_nursery() as nursery:
         owner, clipboard = desktop.owner, stage.devices.clipboard
         nursery.start_soon(clipboard.watch, lambda: may_leave, news.append, news.append, news.append)
         await owner.copy(b"secret")

@@ -6,9 +6,20 @@
 - Mutter 42.9, 43.8 and 46.2, `src/`: wayland/meta-wayland-versions.h and backends/meta-screen-cast-session.c.
 - xdg-desktop-portal-kde, `src/`: screencast.h and remotedesktop.h for versions, waylandintegration.cpp (6.7:
   screencasting.cpp) for streams, clipboard.cpp, remotedesktop.cpp, and outputsmodel.cpp for what a token stands for.
-- KWin, `src/plugins/screencast/`: screencaststream.cpp and screencastmanager.cpp for the names of PipeWire streams.
+- KWin, `src/plugins/screencast/`: screencaststream.cpp and screencastmanager.cpp for the names of PipeWire streams,
+  outputscreencastsource.cpp for their end.
 
-What a row does not name, such as the effect of a lock, is as on GNOME 48.
+| Distribution | GNOME | Plasma |
+| --- | --- | --- |
+| Debian 12 | 43 | 5.27.5 |
+| Debian 13 | 48 | 6.3 |
+| Ubuntu 22.04 | 42 | no row: 5.24, where Wayland is not the default |
+| Ubuntu 24.04 | 46 | 5.27.11 |
+| Ubuntu 26.04 | 50 | 6.6 |
+| Fedora 44 | 50 | 6.7 |
+
+What a row does not name is as on GNOME 48. tests/node/sharing/test_plasma_devices.py models Plasma's keyboard layouts,
+wheel and clipboard.
 """
 
 from dataclasses import dataclass
@@ -27,10 +38,24 @@ class Version:
     closes_on_monitor_change: bool = False
     """Whether a RemoteDesktop session does. Every GNOME closes a ScreenCast session."""
     wl_output: int = 4
+    points_at_last_stream: bool = False
+    """Whether a pointer position refers to the last stream, whichever stream the client names."""
+
+    @property
+    def remembers_input(self) -> bool:
+        return "tokens" not in self.lacking
+
+    @property
+    def screen_saver(self) -> str:
+        return "org.freedesktop.ScreenSaver" if self.is_plasma else "org.gnome.ScreenSaver"
 
     @property
     def is_plasma(self) -> bool:
-        """Plasma's RemoteDesktop streams every monitor, and its ScreenCast restores monitors by their positions."""
+        """Plasma's RemoteDesktop streams every monitor, and its ScreenCast restores monitors by their positions.
+
+        A session outlasts a lock, and closes with its last stream. A stream closes when its monitor is switched off,
+        and shows no sign of a move or a new scale.
+        """
         return self.back_end.startswith("kde")
 
     @property
@@ -55,7 +80,8 @@ VERSIONS = {
     "GNOME 46": Version((1, 18, 4), "gnome 46.2", 5, _GNOME, ("Registry",)),
     "GNOME 48": Version((1, 20, 3), "gnome 48.0", 5, _GNOME),
     "GNOME 50": Version((1, 22, 1), "gnome 50.0", 5, _GNOME),
-    "Plasma 5.27": Version((1, 18, 4), "kde v5.27.11", 4, (), _OLD),
+    "Plasma 5.27.5": Version((1, 16, 0), "kde v5.27.5", 4, (), _OLD, points_at_last_stream=True),
+    "Plasma 5.27.11": Version((1, 18, 4), "kde v5.27.11", 4, (), _OLD),
     "Plasma 6.3": Version((1, 20, 3), "kde v6.3.5", 4, (), ("Clipboard",)),
     "Plasma 6.6": Version((1, 21, 1), "kde v6.6.4", 4, ("position",)),
     "Plasma 6.7": Version((1, 22, 1), "kde v6.7.4", 5, ("position", "mapping_id")),
