@@ -13,7 +13,8 @@ from typing import cast
 import trio
 from jeepney import DBusErrorResponse
 
-from node.exits import DONE, UNAVAILABLE
+from node.exits import DONE, UNAVAILABLE, UnavailableError
+from node.files.file_lock import file_lock
 from tests.desktops.desktop import MONITORS, Desktop, Size
 from tests.desktops.real.gnome import GnomeOwner, real_gnome
 from tests.desktops.real.root import DEBIAN_12, FOLDER, NoRootError, find_root
@@ -191,13 +192,15 @@ def main() -> int:
         return fail(str(error))
     if args.action == "build":
         print(root)
-    elif connection := connect():
-        connection.close()
-        return fail(f"a desktop is already running: stop it with `{PROGRAM} quit`")
-    else:
-        FOLDER.mkdir(parents=True, exist_ok=True)
-        print("starting GNOME Shell", file=sys.stderr)
-        trio.run(serve, args.monitor or MONITORS, args.minutes, not args.no_xwayland)
+        return DONE
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    busy = UnavailableError(f"a desktop is already running or starting: stop it with `{PROGRAM} quit`")
+    try:
+        with file_lock(CONTROL.with_suffix(".lock"), create=True, busy=busy):  # the socket appears much later
+            print("starting GNOME Shell", file=sys.stderr)
+            trio.run(serve, args.monitor or MONITORS, args.minutes, not args.no_xwayland)
+    except UnavailableError as error:
+        return fail(str(error))
     return DONE
 
 
