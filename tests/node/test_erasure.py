@@ -136,16 +136,16 @@ def test_deletion_by_an_earlier_release_is_completed(annotated, typed, home):
     assert b"secret" not in on_disk(home)
 
 
-def test_leftovers_are_reported_and_erased_later(annotated, typed, home, monkeypatch):
+def test_leftovers_are_reported_and_erased_later(annotated, typed, home, monkeypatch, tmp_path):
     async def full(_self):
         raise NoSpaceError("the disk is full")
 
     present = frozenset([bytes.fromhex(annotated[0])])
-    save_receipt(Home(home).backups, BackupReceipt("/vault", NOW, append_only=True, present=present))
+    save_receipt(Home(home).backups, BackupReceipt(str(tmp_path / "disk"), NOW, append_only=True, present=present))
     with monkeypatch.context() as patch:
         patch.setattr(LoggedStore, "drop_history", full)
         remains = {one["kind"]: one["where"] for one in typed("delete", annotated[0], "--yes")[1]["remains"]}
-    assert (remains["append_only"], remains["pending"]) == ("/vault", str(home / "store"))
+    assert (remains["append_only"], remains["pending"]) == (str(tmp_path / "disk"), str(home / "store"))
     assert b"secret" in on_disk(home)
     assert "pending" not in [one["kind"] for one in typed("delete", annotated[0])[1]["remains"]]
     assert b"secret" not in on_disk(home)
@@ -153,7 +153,9 @@ def test_leftovers_are_reported_and_erased_later(annotated, typed, home, monkeyp
 
 def test_unreachable_backup_is_named_until_it_is_erased(sessions, typed, tmp_path):
     disk = tmp_path / "disk"
-    assert typed("backup", "--to", disk)[0] == 0
+    disk.mkdir()
+    code, _, output = typed("backup", "--to", disk)
+    assert code == 0, output
     disk.rename(tmp_path / "unplugged")
     code, result, _ = typed("delete", sessions[0], "--yes")
     assert (code, [one["where"] for one in result["remains"] if one["kind"] == "backup"]) == (0, [str(disk)])

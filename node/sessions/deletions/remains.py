@@ -36,7 +36,9 @@ def find_remains(
     `attempts` explains the backups in which an erasure has just left something. Receipts speak for the others.
     """
     has_network = local.network_file.exists()
-    backups = {backup.where: backup for backup in (*_in_backups(backup_state, sessions), *attempts)}
+    backups = {backup.where: backup for backup in _in_backups(backup_state, sessions)}
+    for attempt in attempts:
+        backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
     if has_network:
         until = "until each is online and learns of the deletion"
