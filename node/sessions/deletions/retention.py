@@ -61,8 +61,6 @@ class Retention:
                     await self._process_due(session, age, result)
         if result.deleted:
             await self._deletions.finish()
-        if result.deleted:
-            await self._deletions.finish()
         over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in result.deleted]
         if over:
             await store.commit(over)
