@@ -11,8 +11,8 @@ class BackupsArguments(TypedDict):
     do: NotRequired[
         Annotated[
             str | None,
-            "`backup`, `drill` for a restore test, or `erase` to remove deleted sessions from all destinations and wait "
-            "for the result. Omit it to only report the running job.",
+            "`backup`, `drill` for a restore test, or `erase` to remove deleted sessions from all destinations and "
+            "wait for the result. Omit it to only report the running job.",
         ]
     ]
 

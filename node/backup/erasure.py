@@ -143,18 +143,19 @@ def _erase(
         eraser = DestinationEraser(store, secrets, reader, known, locks)
         eraser.announce(append_only=append_only)
         if not append_only:
-            known.take_listing()
-            eraser.erase({series: list_chunks(series, store) for series in all_series})
+            if eraser.is_pending:
+                known.take_listing()
+            eraser.erase({series: list_chunks(series, store) for series in all_series if eraser.is_pending})
     withdraw_sessions(paths.state, store.title, eraser.deleted())
     withdraw_sessions(paths.state, store.title, eraser.erased, erased=True)
     if eraser.held:
         remaining = (before.remaining - eraser.erased) | eraser.held
-        until = "the hold is released and both machines have backed up"
+        until = "that machine backs up without the hold, or you remove its snapshots"
         return replace(before, remaining=remaining, reason="another machine has a legal hold", until=until)
     if append_only:
         return replace(before, reason="it is append-only; a restore applies the deletion", until=_UNTIL_ALLOWED)
     if eraser.obstacle:
-        until = f"you run `lucid-node backup forget {eraser.obstacle}` there"
+        until = f"you run `lucid-node backup forget {eraser.obstacle}` and back up there"
         return replace(before, reason="damaged or unknown data there cannot be rewritten", until=until)
     if is_other_disk:
         return replace(before, reason="another disk was there before", until="the next backup to that disk")

@@ -16,12 +16,16 @@ from node.sessions.records import Row
 from node.store.reading import Reader
 
 
-def write_receipt(paths: BackupPaths, store: ObjectStore, receipt: BackupReceipt) -> None:
-    """Save a receipt, with whether its destination is on the disk of the data directory or of its recordings."""
-    same_disk = isinstance(store, DirectoryObjectStore) and any(
+def shares_disk(paths: BackupPaths, store: ObjectStore) -> bool:
+    """Return whether a destination is on the disk of the data directory or of its recordings."""
+    return isinstance(store, DirectoryObjectStore) and any(
         disks.is_same_disk(store.root, path) for path in (paths.root, paths.chunks)
     )
-    save_receipt(paths.state, replace(receipt, same_disk=same_disk))
+
+
+def write_receipt(paths: BackupPaths, store: ObjectStore, receipt: BackupReceipt) -> None:
+    """Save a receipt, with whether its destination shares a disk with the data."""
+    save_receipt(paths.state, replace(receipt, same_disk=shares_disk(paths, store)))
 
 
 def limit_receipt(state: Path, title: str, restorable: Iterable[bytes]) -> None:

@@ -20,6 +20,7 @@ from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.contents import FILE, RECORD, path_from_key, split_record_key
+from node.backup.create import DAMAGED
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
@@ -215,6 +216,8 @@ def restore(
                 receipt = replace(receipt, complete=complete_sessions(reader, locator.is_intact), present=present)
         write_receipt(BackupPaths.of(home), backend, receipt)
         known = DestinationCache(BackupPaths.of(home), backend)
+        damaged = (series.chunk(file) for file in locator.damaged for series, _ in locator.locate(file))
+        known.save_note(DAMAGED, sorted(damaged))
         known.inherit(records.source.earlier)
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
         known.save_marker_id(DestinationKey.of(opened.secrets).marker_id(backend) or os.urandom(16).hex())

@@ -23,13 +23,14 @@ from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
-from node.backup.recordings import FaultReport
+from node.backup.recordings import FaultReport, sessions_in
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
 from node.console import format_count
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_restore_test import check_exported_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions
@@ -105,7 +106,7 @@ class RestoreTest:
                 if has_store(scratch.store):
                     with read_only(scratch.store) as copied:
                         made = self._compare(copied, records, whole=whole, progress=progress)
-                        restorable = complete_sessions(copied, self._locator.is_intact)
+                        restorable = self._restorable(copied, records)
             except ObjectChangedError as error:
                 self._report(error, "the records")
             except NoSpaceError as error:
@@ -117,6 +118,14 @@ class RestoreTest:
             if not self._faults.count:
                 save_backup_status(paths.state, replace(load_backup_status(paths.state), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
+
+    def _restorable(self, copied: Reader, records: RestoredRecords) -> frozenset[SessionId]:
+        """Return the complete sessions. Report those with a truncated chunk, which a sample may have missed."""
+        restorable = complete_sessions(copied, self._locator.is_intact)
+        lacking = sessions_in(copied, "manifests") - sessions_in(copied, DELETIONS) - restorable
+        if lacking and records.with_recordings and not self._faults.count:
+            self._faults.add(f"{format_count(len(lacking), 'session has', 'sessions have')} a chunk of the wrong size")
+        return restorable
 
     def _check_keys(self) -> None:
         vault = self._source.vault.read_bytes()

@@ -127,6 +127,25 @@ def test_released_backup_is_continued_and_survives_key_rotation(stored: Path) ->
     assert played_digest(stored, ("--home", stored / "restored", *ours[2:]), session) == digest
 
 
+@pytest.mark.parametrize("stored", LATER, ids=release_of, indirect=True)
+def test_deletion_rewrites_a_released_snapshot(stored: Path) -> None:
+    owner = stored / "owner"
+    opens, to = ("--passphrase-file", owner / "passphrase"), ("--to", owner / "backup")
+    first, second = (("--home", stored / name, *opens) for name in ("first", "second"))
+    before = run_cli(*first, "backup", "restore", first[1], *to)
+    rows = json.loads(json.dumps(run_cli(*first, "sessions")["sessions"]))
+    labelled = next(row for row in rows if row["label"] and row["state"] != "deleted")
+    if labelled["legal_hold"]:
+        run_cli(*first, "hold", labelled["session"], "--release")
+    run_cli(*first, "delete", labelled["session"], "--yes")
+    (tombstones,) = owner.glob("backup/*/deletions")
+    shutil.rmtree(tombstones)  # so that the restore shows the snapshot as it is stored
+    after = run_cli(*second, "backup", "restore", second[1], *to)
+    assert (after["snapshot"], after["sessions"]) == (before["snapshot"], before["sessions"])
+    assert after["chunks"] + labelled["chunks"] == before["chunks"]
+    assert json.dumps(labelled["label"]) not in json.dumps(run_cli(*second, "sessions"))
+
+
 @pytest.mark.parametrize("stored", WITH_STANDALONE_NODE, ids=release_of, indirect=True)
 def test_released_timestamps_tiles_search_index_names_and_log_open(stored: Path) -> None:
     solo = stored / "solo"

@@ -62,6 +62,8 @@ class DestinationEraser:
         self._uploaded = set[str]()
         self._fresh = ""
         self._state = ""
+        self.is_pending = False
+        """Whether there are deletions or snapshots that no complete run has dealt with."""
         self.held = set[SessionId]()
         """Deleted sessions that stay, because another machine has them on legal hold."""
         self.erased = frozenset[SessionId]()
@@ -87,6 +89,7 @@ class DestinationEraser:
         tombstones.update({session: self.stored.tombstones.get(session) or local[session] for session in deleted})
         checked = self._checked()
         self._unchecked = [snapshot for name, snapshot in self.catalog.readable.items() if name not in checked]
+        self.is_pending = bool(self._unchecked) or not checked
         if append_only:
             self._unchecked = self._unchecked[-COMPARED_MAX:] if deleted - self.stored.tombstones.keys() else []
         self._survey(local)
@@ -133,6 +136,8 @@ class DestinationEraser:
             return
         self._locks.confirm()
         self._remove_chunks(chunks)
+        if self.is_pending:  # credentials that may not delete are found out before anything is uploaded
+            self._locks.remove_object(f"{self.catalog.series[0].name}/absent")
         released = set[str]()
         is_settled = False
         for snapshot in self._unchecked:
@@ -143,7 +148,7 @@ class DestinationEraser:
             else:
                 is_settled |= snapshot.name == self._fresh
         self._known.trust_snapshots(self.stored.names)
-        for series in chunks if self._unchecked else ():
+        for series in chunks if self.is_pending else ():
             self._sweep(series, released)
         if self.obstacle:
             return

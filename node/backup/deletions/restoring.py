@@ -58,9 +58,9 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
         return RestorableSnapshot(snapshot.copy, _rows(store, snapshot), [], warnings, names[:position])
     rewriter = SnapshotRewriter(store, secrets, tombstones)
     for session in sorted(rewriter.survey(snapshot).held):
-        if is_after_deletion(snapshot, tombstones[session]):
+        if session not in stored.tombstones or is_after_deletion(snapshot, tombstones[session]):
             del rewriter.tombstones[session]
-            warnings.append(f"session {session.hex()[:12]} was deleted on another machine, but its legal hold keeps it")
+            warnings.append(f"session {session.hex()[:12]} was deleted, but its legal hold in this snapshot keeps it")
     return RestorableSnapshot(
         rewriter.recount(snapshot), rewriter.rows(snapshot), rewriter.deleted_files(), warnings, names[:position]
     )

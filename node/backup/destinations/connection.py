@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UnavailableError, UsageError, reason
-from node.home import mounts
+from node.home import disks, mounts
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at, warnings_of
@@ -41,7 +41,7 @@ def destination_warnings(store: ObjectStore, data_directory: Path) -> list[str]:
     if (
         isinstance(store, DirectoryObjectStore)
         and store.root.resolve().is_relative_to(data_directory.resolve())
-        and store.root.stat().st_dev == data_directory.stat().st_dev
+        and disks.is_same_disk(store.root, data_directory)
     ):
         warnings.append(f"{store.title} is inside the data directory, and would be lost with it: use another disk")
     return warnings

@@ -20,6 +20,7 @@ from node.backup.forget import forget, unlock_destination
 from node.backup.known_destinations import remember_destination
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
+from node.backup.receipts import shares_disk
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
@@ -102,13 +103,14 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
             f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
             "add --chunks to include them."
         )
+    same_disk = _report_same_disk(home, store, console)
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
     warnings = [*made.warnings, *destination_warnings(store, home.path)]
     for warning in warnings:
         console.warn(warning)
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
-    sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed}
+    sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed, "same_disk": same_disk}
     console.result(
         {"place": store.title, "snapshot": snapshot_id(made.name), **sizes, "faults": made.faults, "warnings": warnings}
     )
@@ -211,7 +213,8 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
         console.say(f"{format_count(drill.chunks, 'chunk')} of recordings decrypted, {drill.absent} not in the backup.")
         if drill.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
-    console.result({"place": store.title, "ok": not drill.faults, **asdict(drill)})
+    same_disk = _report_same_disk(home, store, console)
+    console.result({"place": store.title, "ok": not drill.faults, "same_disk": same_disk, **asdict(drill)})
     return NO if drill.faults else DONE
 
 
@@ -274,6 +277,12 @@ def _open_backup(
                 f"{error}; to use exported keys, give them with --keys (--keys-file is for S3 credentials)"
             ) from None
         raise
+
+
+def _report_same_disk(home: Home, store: ObjectStore, console: Console) -> bool:
+    if same_disk := shares_disk(BackupPaths.of(home), store):
+        console.say("This backup is on the same disk as your data, and would be lost with it.")
+    return same_disk
 
 
 def _progress(console: Console, what: str) -> Callable[[int, int], None]:

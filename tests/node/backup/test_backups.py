@@ -53,7 +53,7 @@ def test_lost_data_directory_is_fully_restored(
     typed("hold", recorded, "--reason", "case 7")
     (home / "torrc").write_text("# mine\n")
     assert typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)[0] == 0
-    code, first, _ = typed("backup", "--to", destination)
+    code, first, _ = typed("backup", "--to", destination, "--no-chunks")
     assert (code, first["sessions"], first["chunks"], first["left_out"] > 300_000) == (0, 1, 0, True)
     code, second, _ = typed("backup", "--to", destination, "--chunks")
     assert (code, second["sent"] > 300_000, second["left_out"]) == (0, True, 0)

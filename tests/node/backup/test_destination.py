@@ -111,7 +111,7 @@ def test_a_missing_recording_is_a_fault_unless_the_backup_has_it(
     assert (machine.backup("drill").code, machine.restore("new")[0].code) == (1, 1)
     monkeypatch.setattr(recordings, "FAULTS_MAX", 1)
     assert machine.backup("--chunks").result["faults"][1:] == ["and 1 more fault"]
-    assert machine.backup().code == 0, "the records are complete"
+    assert machine.backup("--no-chunks").code == 0, "the records are complete"
 
 
 @pytest.mark.parametrize("name", ["chunks", "policies"])
@@ -168,7 +168,7 @@ def test_a_damaged_chunk_without_an_intact_source_stays_a_fault(machine: Machine
     flip_a_bit(stored)
     local.unlink()
     assert machine.backup("drill").code == 1
-    assert [machine.backup("--chunks").code, machine.backup().code, machine.backup("--chunks").code] == [1, 0, 1]
+    assert [machine.backup(option).code for option in ("--chunks", "--no-chunks", "--chunks")] == [1, 0, 1]
     assert stored.exists()
     local.write_bytes(intact)
     assert (machine.backup("--chunks").code, machine.backup("drill").code) == (0, 0)
@@ -233,7 +233,7 @@ def test_restore_with_outdated_keys_warns_of_newer_snapshots(machine: Machine) -
     old = machine.clone("old")
     machine.run("keys", "rotate")
     machine.record()
-    machine.backup()  # without the recordings, so the former backup stays
+    machine.backup("--no-chunks")  # so that the former backup stays
     outcome, _ = old.restore("stale")
     assert (outcome.code, outcome.result["sessions"], "newer master key" in outcome.stderr) == (1, 1, True)
 
@@ -253,7 +253,8 @@ def test_passphrase_restore_selects_the_newest_stored_keys(
     assert machine.backup("drill").code == 1, "the destination does not have the new key yet"
     twin = machine.clone("twin")
     account = machine.run("keys", "rotate", "--account").result["account"]
-    assert [machine.backup().code, twin.backup().code] == [0, 0], "the twin has not heard of the new account"
+    codes = [node.backup("--no-chunks").code for node in (machine, twin)]
+    assert codes == [0, 0], "the twin has not heard of the new account"
     (disk / "keys" / ("0" * 32)).write_text("not a vault")
     assert (disk / "keys" / former).exists()
     assert machine.at("none").backup("restore", tmp_path / "new").code == 0
@@ -284,9 +285,9 @@ def test_check_and_restore_report_a_second_nodes_sessions_alike(machine: Machine
 
 def test_backup_that_does_not_protect_recordings_warns(machine: Machine) -> None:
     machine.record()
-    machine.backup()
-    code, _, stderr = machine.backup("drill")
-    assert (code, "--chunks" in stderr) == (0, True)
+    machine.backup("--no-chunks")
+    code, result, _ = machine.backup("drill")
+    assert (code, "--chunks" in result["faults"][0], result["same_disk"]) == (1, True, True)
     (inside := machine.path / "copy").mkdir()
     assert "inside the data directory" in machine.run("backup", "--to", inside).result["warnings"][0]
 
@@ -296,7 +297,7 @@ def test_doctor_reports_incomplete_backup_but_not_a_lock_conflict(machine: Machi
         return "backup.late" in [one["code"] for one in machine.run("doctor").result["findings"]]
 
     machine.record()
-    machine.backup()
+    machine.backup("--no-chunks")
     with backup_lock(BackupPaths.of(machine.home)):
         assert machine.backup().code == 3
     assert (machine.run("status").result["backup"]["trouble"], is_reported()) == ("", False)

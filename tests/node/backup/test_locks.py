@@ -158,7 +158,7 @@ def test_backup_suspended_during_another_writes_no_broken_snapshot(machine: Mach
 
 def test_disk_unplugged_during_backup_leaves_no_snapshot_in_mount_point(machine: Machine, disk: Path) -> None:
     machine.record()
-    machine.backup()
+    machine.backup("--no-chunks")
 
     def unplug_at_the_end(done: int, total: int) -> None:
         if done == total:

@@ -61,7 +61,11 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
 def test_a_snapshot_with_a_damaged_inventory_is_compared_by_its_records(machine: Machine, disk: Path) -> None:
     trio.run(grow, machine.home, range(SESSIONS))
     made = back_up(
-        BackupSource.of(machine.home), machine.secrets, DirectoryObjectStore(disk), BackupOptions(), lambda *_: None
+        BackupSource.of(machine.home),
+        machine.secrets,
+        DirectoryObjectStore(disk),
+        BackupOptions(chunks=False),
+        lambda *_: None,
     )
     flip_a_bit(next(disk.glob(f"*/pieces/*/{made.copy.pieces[0].hex()}")))
     machine.lose_records()

@@ -100,7 +100,7 @@ def test_old_series_stays_until_every_new_chunk_is_read_back(cloud: Machine, ser
     former = {name for name in server.objects if name.startswith(SnapshotSeries.of(cloud.secrets).name)}
     shutil.rmtree(cloud.home.chunks)
     cloud.run("keys", "rotate")
-    assert cloud.backup().code == 0
+    assert cloud.backup("--no-chunks").code == 0
     assert former <= server.objects.keys(), "the new snapshot is of the records alone"
     assert cloud.restore("meanwhile")[1].plays(session)
 

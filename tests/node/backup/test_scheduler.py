@@ -44,5 +44,5 @@ async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path)
     save_backup_status(ours.backups, replace(load_backup_status(ours.backups), trouble="", tried=Millis(0), made=ahead))
     await run_scheduler()
     await awaited("backup", lambda: load_backup_status(ours.backups).made < ahead)
-    assert list(check_backup(ours)) == []
+    assert [finding.code for finding in check_backup(ours)] == ["backup.same_disk"]
     assert status_of(ours)["backup"]["place"] == str(destination)
