@@ -41,9 +41,27 @@ def encode(value: Value) -> bytes:
 def decode(data: bytes) -> Value:
     """Decode one canonically encoded value in linear time. Raise MalformedError for any other input."""
     value, end = _decode(data, 0, DEPTH_MAX)
+    check_end(data, end)
+    return value
+
+
+def check_end(data: bytes, end: int) -> None:
+    """Raise MalformedError if anything follows the value that ends at offset `end`."""
     if end != len(data):
         raise MalformedError(f"{len(data) - end} bytes after the end of the value")
-    return value
+
+
+def decode_shallow(data: bytes, at: int, depth: int) -> tuple[Value, int, int]:
+    """Decode the value at offset `at`, but leave an array or a map empty. `depth` is the nesting that is still allowed.
+
+    Return the value, the number of items or entries that follow, and the next offset. Raise MalformedError.
+    """
+    if at < len(data) and 0x80 <= data[at] < 0xC0:
+        _enter(depth)
+        count, end = _argument(data, at)
+        return [] if data[at] < 0xA0 else {}, count, end
+    value, end = _decode(data, at, depth)
+    return value, 0, end
 
 
 def _head(major: int, argument: int) -> bytes:

@@ -15,13 +15,27 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 from enum import IntEnum
 from functools import cache
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from consensus.encoding import MalformedError, Value, decode, encode
+from consensus.encoding import DEPTH_MAX, MalformedError, Value, check_end, decode, decode_shallow, encode
 
 Record = TypeVar("Record")
 _Reader = Callable[[Value], Any]
 _Writer = Callable[[Any], Value]
+_Scanner = Callable[[bytes, int, int], tuple[Any, int]]
+
+_SCAN_ABOVE: Final = 1 << 16
+"""Longer data is checked while it is decoded, because a value of the wrong shape can take 70 times its size in memory.
+Shorter data is decoded first, which gives the more precise error. Both ways accept the same data."""
+
+
+class _Codec(NamedTuple):
+    """The conversions of one type."""
+
+    read: _Reader
+    write: _Writer
+    scan: _Scanner
+    """Takes the arguments of `decode_shallow`, and returns what `read` would, and the next offset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +72,23 @@ def pack(record: Any) -> bytes:
 
 def unpack(kind: type[Record], data: bytes) -> Record:
     """Decode a record of type `kind`. Raise MalformedError unless `data` is its canonical encoding."""
-    return from_value(kind, decode(data))
+    hashable: Any = kind
+    result: Record = _unpack(_codec(hashable), data)
+    return result
+
+
+def unpack_array(kind: type[Record], data: bytes, name: str) -> tuple[Record, ...]:
+    """Decode an array of records of type `kind`. Raise MalformedError, which calls the array `name`."""
+    result: tuple[Record, ...] = _unpack(_tuple((kind, ...), (), name), data)
+    return result
+
+
+def _unpack(codec: _Codec, data: bytes) -> Any:
+    if len(data) <= _SCAN_ABOVE:
+        return codec.read(decode(data))
+    result, end = codec.scan(data, 0, DEPTH_MAX)
+    check_end(data, end)
+    return result
 
 
 def pack_tagged(kinds: Sequence[type], record: Any) -> bytes:
@@ -78,51 +108,90 @@ def unpack_tagged(kinds: Sequence[type], data: bytes, most: int, name: str) -> A
 def to_value(record: Any) -> Value:
     """Convert a record to a map of plain values, for embedding in a larger value or for display."""
     kind: Any = type(record)
-    return _codec(kind)[1](record)
+    return _codec(kind).write(record)
 
 
 def from_value(kind: type[Record], value: Value) -> Record:
     """Convert a decoded map to a record of type `kind`. Raise MalformedError if it does not match."""
     hashable: Any = kind
-    result: Record = _codec(hashable)[0](value)
+    result: Record = _codec(hashable).read(value)
     return result
 
 
 @cache
-def _codec(kind: Any) -> tuple[_Reader, _Writer]:
+def _codec(kind: Any) -> _Codec:
     hints = get_type_hints(kind, include_extras=True)
     version = kind.VERSION
     plan = [(field.name, *_field(hints[field.name], f"{kind.__name__}.{field.name}")) for field in fields(kind)]
     added = {field.name: field.default for field in fields(kind) if Added() in get_args(hints[field.name])}
-    names = {"v", *(name for name, _, _ in plan)}
+    names = {"v", *(name for name, *_ in plan)}
     required = names - added.keys()
 
-    def read(value: Value) -> Any:
-        if not isinstance(value, dict) or not required <= value.keys() <= names:
-            raise MalformedError(f"not the fields of a {kind.__name__}")
-        spoken = value["v"]
+    def check_version(spoken: Value) -> None:
         if type(spoken) is not int:
             raise MalformedError(f"the version of a {kind.__name__} is not int")
         if spoken != version:
             raise MalformedError(f"{kind.__name__} of version {spoken}; this program reads version {version}")
-        values = {name: reader(value[name]) for name, reader, _ in plan if name in value}
+
+    scanners = {"v": _scalar_scanner(check_version)} | {name: scanner for name, _, _, scanner in plan}
+    scan_fields = _map_scanner(scanners, required, kind.__name__)
+
+    def read(value: Value) -> Any:
+        if not isinstance(value, dict) or not required <= value.keys() <= names:
+            raise MalformedError(f"not the fields of a {kind.__name__}")
+        check_version(value["v"])
+        return build({name: reader(value[name]) for name, reader, _, _ in plan if name in value})
+
+    def scan(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+        values, at = scan_fields(data, at, depth)
+        del values["v"]
+        return build(values), at
+
+    def build(values: dict[str, Any]) -> Any:
         for name, default in added.items():
             if name in values and values[name] == default:
                 raise MalformedError(f"{kind.__name__}.{name} must be left out when it has its default value")
         return kind(**values)
 
     def write(record: Any) -> Value:
-        value: dict[int | str, Value] = {name: writer(getattr(record, name)) for name, _, writer in plan}
+        value: dict[int | str, Value] = {name: writer(getattr(record, name)) for name, _, writer, _ in plan}
         for name, default in added.items():
             if getattr(record, name) == default:
                 del value[name]
         value["v"] = version
         return value
 
-    return read, write
+    return _Codec(read, write, scan)
 
 
-def _field(hint: Any, where: str) -> tuple[_Reader, _Writer]:
+def _map_scanner(scanners: dict[str, _Scanner], required: set[str], record_name: str) -> _Scanner:
+    keys = sorted((encode(name), name) for name in scanners)
+    mismatch = f"not the fields of a {record_name}"
+
+    def scan(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+        container, count, at = decode_shallow(data, at, depth)
+        if not isinstance(container, dict):
+            raise MalformedError(mismatch)
+        values: dict[str, Any] = {}
+        for key, name in keys:
+            if len(values) < count and data[at : at + len(key)] == key:
+                values[name], at = scanners[name](data, at + len(key), depth - 1)
+        if len(values) != count or not required <= values.keys():
+            raise MalformedError(mismatch)
+        return values, at
+
+    return scan
+
+
+def _scalar_scanner(read: _Reader) -> _Scanner:
+    def scan(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+        value, _, at = decode_shallow(data, at, depth)
+        return read(value), at
+
+    return scan
+
+
+def _field(hint: Any, where: str) -> _Codec:
     limits: tuple[Any, ...] = ()
     while True:
         if get_origin(hint) is Annotated:
@@ -143,7 +212,7 @@ def _field(hint: Any, where: str) -> tuple[_Reader, _Writer]:
     return _codec(hint)
 
 
-def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Writer]:
+def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> _Codec:
     if kind is int and not limits:
         limits = (Between(0, (1 << 64) - 1),)
     ranges = [(limit, *_range(limit, where)) for limit in limits]
@@ -156,7 +225,7 @@ def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Wr
                 raise MalformedError(f"{where} breaks its limit {limit}")
         return value
 
-    return check, check
+    return _Codec(check, check, _scalar_scanner(check))
 
 
 def _range(limit: object, where: str) -> tuple[bool, int, int]:
@@ -172,25 +241,30 @@ def _range(limit: object, where: str) -> tuple[bool, int, int]:
             raise TypeError(f"{where}: {limit!r} is not a limit")
 
 
-def _enum(kind: type[IntEnum], where: str) -> tuple[_Reader, _Writer]:
+def _enum(kind: type[IntEnum], where: str) -> _Codec:
     def read(value: Value) -> Any:
         if type(value) is not int or value not in kind.__members__.values():
             raise MalformedError(f"{where} is no {kind.__name__}")
         return kind(value)
 
-    return read, lambda value: int(read(int(value)))
+    return _Codec(read, lambda value: int(read(int(value))), _scalar_scanner(read))
 
 
-def _optional(hint: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Writer]:
+def _optional(hint: Any, limits: tuple[Any, ...], where: str) -> _Codec:
     (inner,) = (arm for arm in get_args(hint) if arm is not type(None))
-    read, write = _field(Annotated[(inner, *limits)] if limits else inner, where)
-    return (lambda value: None if value is None else read(value)), (lambda v: None if v is None else write(v))
+    read, write, scan = _field(Annotated[(inner, *limits)] if limits else inner, where)
+    null = encode(None)
+    return _Codec(
+        lambda value: None if value is None else read(value),
+        lambda value: None if value is None else write(value),
+        lambda data, at, depth: (None, at + 1) if data[at : at + 1] == null else scan(data, at, depth),
+    )
 
 
-def _tuple(arms: tuple[Any, ...], limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Writer]:
+def _tuple(arms: tuple[Any, ...], limits: tuple[Any, ...], where: str) -> _Codec:
     if len(arms) != 2 or arms[1] is not Ellipsis:
         raise TypeError(f"{where}: only tuple[T, ...] has an encoding")
-    read, write = _field(arms[0], where)
+    read, write, scan = _field(arms[0], where)
     most = next((limit.count for limit in limits if isinstance(limit, Most)), None)
 
     def check(count: int) -> None:
@@ -207,4 +281,15 @@ def _tuple(arms: tuple[Any, ...], limits: tuple[Any, ...], where: str) -> tuple[
         check(len(items))
         return [write(item) for item in items]
 
-    return read_all, write_all
+    def scan_all(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+        container, count, at = decode_shallow(data, at, depth)
+        if not isinstance(container, list):
+            raise MalformedError(f"{where} is not an array")
+        check(count)
+        items = []
+        for _ in range(count):
+            item, at = scan(data, at, depth - 1)
+            items.append(item)
+        return tuple(items), at
+
+    return _Codec(read_all, write_all, scan_all)

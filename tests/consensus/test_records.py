@@ -3,6 +3,7 @@ MalformedError.
 """
 
 import random
+import tracemalloc
 from dataclasses import dataclass, fields, replace
 from enum import IntEnum
 from typing import Annotated, Any, ClassVar, Optional
@@ -11,9 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from consensus import records
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
-from consensus.records import Between, Most, Size, from_value, pack, to_value, unpack
+from consensus.records import Added, Between, Most, Size, from_value, pack, to_value, unpack, unpack_array
 
 UINT64_MAX = (1 << 64) - 1
 
@@ -267,12 +269,22 @@ def test_record_of_another_class_is_malformed() -> None:
         unpack(Part, pack(SAMPLE))
 
 
+def scanned(kind: type, data: bytes) -> Any:
+    """Unpack data in the way that long data is unpacked."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(records, "_SCAN_ABOVE", -1)
+        return unpack(kind, data)
+
+
 def unpacks(data: bytes) -> bool:
-    """Return whether the bytes unpack; if so, assert that they repack identically."""
+    """Return whether the bytes unpack; assert that they repack identically, and that scanning agrees."""
     try:
         record = unpack(Whole, data)
     except MalformedError:
+        with pytest.raises(MalformedError):
+            scanned(Whole, data)
         return False
+    assert exact(scanned(Whole, data)) == exact(record)
     assert pack(record) == data
     return True
 
@@ -296,6 +308,52 @@ def test_corrupt_record_is_canonical_or_malformed() -> None:
                     data[at:at] = rng.randbytes(rng.randint(1, 4))
         outcomes.add(unpacks(bytes(data)))
     assert outcomes == {False, True}
+
+
+def test_scanning_agrees_on_every_field_value_and_cut() -> None:
+    for name, fitting in FITTING.items():
+        assert all(unpacks(packed_with(name, value)) for value in fitting)
+        assert False in {unpacks(packed_with(name, value)) for value in UNFIT.get(name, []) + OF_EVERY_TYPE}
+    sample = pack(SAMPLE)
+    assert not any(unpacks(sample[:length]) for length in range(len(sample)))
+    assert not unpacks(sample + b"\0")
+
+
+@dataclass(frozen=True, slots=True)
+class Grown:
+    VERSION: ClassVar = 1
+    later: Annotated[int, Added()] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Around:
+    VERSION: ClassVar = 1
+    inner: Grown
+    later: int
+
+
+def test_scanning_gives_an_added_field_to_the_right_record() -> None:
+    for record in (Around(Grown(), 5), Around(Grown(4), 5)):
+        assert scanned(Around, pack(record)) == record
+    with pytest.raises(MalformedError, match="must be left out"):
+        scanned(Grown, encode({"v": 1, "later": 0}))
+
+
+def test_long_array_round_trips() -> None:
+    assert unpack_array(Part, encode([PART] * 10_000), "parts") == (Part(1),) * 10_000
+
+
+@pytest.mark.parametrize("name", ["v", "unknown", *FITTING])
+def test_wrong_shape_is_refused_before_it_is_built(name: str) -> None:
+    flood = b"\x9a" + (10**6).to_bytes(4) + b"\x80" * 10**6
+    data = packed_with(name, "mark").replace(encode("mark"), flood)
+    tracemalloc.start()
+    try:
+        with pytest.raises(MalformedError):
+            unpack(Whole, data)
+        assert tracemalloc.get_traced_memory()[1] < len(data)
+    finally:
+        tracemalloc.stop()
 
 
 def test_random_bytes_do_not_unpack() -> None:
