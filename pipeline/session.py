@@ -34,6 +34,7 @@ from pipeline.proofs.manifest import (
     Signed,
     identity,
     order,
+    public_reason,
     sign,
 )
 from pipeline.sealing.chunk import Bounds
@@ -263,7 +264,7 @@ async def _close(
         opening=identity(opening, opening.network),
         ended=now(),
         complete=not failures,
-        reason=str(failures[0])[:1000] if failures else "closed by the recorder",
+        reason=public_reason(failures[0]) if failures else "closed by the recorder",
         closer=Closer.EPHEMERAL,
         chunk_count=len(chunks),
         root=merkle.root([chunk.leaf() for chunk in chunks]),
@@ -271,7 +272,7 @@ async def _close(
         heads=heads.number,
         last_head=heads.previous,
         gaps=tuple(gap for writer in writers for gap in writer.gaps),
-        incidents=(*notes, *(Incident(now(), False, str(failure)[:1000]) for failure in failures[:16])),
+        incidents=(*notes, *(Incident(now(), False, public_reason(failure)) for failure in failures[:16])),
         participants=tuple(participants),
     )
     await ledger.closed(sign(manifest, terms.ephemeral, opening.network))

@@ -96,6 +96,8 @@ class ExtractResult:
     recorded_ms: int = 0
     """The length of the whole session, or 0 if it is unknown."""
     warnings: tuple[str, ...] = ()
+    early_end: str | None = None
+    """The signed reason why the recording was cut short, if it was."""
 
 
 def extract(home: Home, request: ExtractRequest, *, progress: StageProgress = no_progress) -> ExtractResult:
@@ -155,6 +157,7 @@ def _extract_recording(recording: Recording, request: ExtractRequest, progress: 
         is_gap=bool(gaps),
         recorded_ms=0 if recording.ended is None else recording.ended - recording.opening.started,
         warnings=() if video is None else tuple(_clip_warnings(request, video, gaps)),
+        early_end=recording.early_end,
     )
 
 

@@ -41,7 +41,15 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     ended = manifest.ended
     repair = partial(repair_session, LocalSessions.of(home), opening.session)
     return Recording(
-        opening, gaps, ended, kept.chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair
+        opening,
+        gaps,
+        ended,
+        kept.chunks,
+        kept.heads,
+        lambda chunk: files.read(chunk.file),
+        secret,
+        repair,
+        early_end=None if manifest.complete else manifest.reason,
     )
 
 
@@ -72,6 +80,7 @@ def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: cont
         verdict.heads,
         lambda chunk: held[chunk_name(chunk)],
         _secret(verdict, name, home, passphrase_file),
+        early_end=None if verdict.manifest.complete else verdict.manifest.reason,
     )
 
 

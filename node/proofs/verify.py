@@ -49,7 +49,7 @@ class VerifyRequest:
     trusted_voters: str | None = None
     """A file that lists trusted voter sets, or the fingerprint of one set."""
     timestamp_roots: tuple[str, ...] = ()
-    """PEM files with root certificates to trust besides the pinned ones."""
+    """PEM or DER files with root certificates to trust besides the pinned ones."""
     seen: bool = False
     """Compare the guests' view receipts with the recording, which needs the session's keys."""
     passphrase_file: str | None = None

@@ -36,7 +36,7 @@ class LocalSessions:
         return cls(
             records=home.records,
             journals=home.journals,
-            timestamps=TimestampFiles(home.timestamps),
+            timestamps=TimestampFiles(home.timestamps, home.config),
             backups=home.backups,
             chain=home.chain,
             network_file=home.network,

@@ -31,6 +31,8 @@ HANDOVER: Final = "handover.cbor"
 TIMESTAMPS: Final = "timestamps.cbor"
 OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER, TIMESTAMPS)
 """The optional files that may follow the records, in this order."""
+VERSION_READ: Final = 200
+"""How much of a version file is read. Every known one is shorter."""
 _VERSION_LISTED: Final = "3\n"
 _BLOCK: Final = 512
 _END: Final = bytes(2 * _BLOCK)

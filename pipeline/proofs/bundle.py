@@ -16,9 +16,9 @@ from typing import Final, TypeVar
 from blake3 import blake3
 
 from consensus import merkle
-from consensus.encoding import MalformedError, decode, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, NodeId, session_id
-from consensus.records import unpack
+from consensus.records import unpack, unpack_array
 from consensus.signing import verify as verify_signature
 from pipeline.proofs.archive import (
     ANCHORS,
@@ -28,6 +28,7 @@ from pipeline.proofs.archive import (
     RECORDS,
     TIMESTAMPS,
     VERSION_NAME,
+    VERSION_READ,
     chunk_name,
     entries,
     optional_files,
@@ -51,7 +52,6 @@ from pipeline.proofs.manifest import (
     order,
     render,
     signed_by,
-    unpack_heads,
 )
 from pipeline.proofs.policy import Policy, extract_policy, verify_policy
 from pipeline.sealing.sealed_file import Flags, parse
@@ -60,6 +60,9 @@ from pipeline.stream import Stream
 Read = Callable[[Chunk], "memoryview | bytes | None"]
 Spread = Callable[[Callable[[Chunk], "Fault | None"], Iterable[Chunk]], Iterable["Fault | None"]]
 Result = TypeVar("Result")
+
+HEAD_FAULTS_MAX: Final = 1_000
+"""The number of faults after which no further head is checked."""
 
 NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
 NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
@@ -211,7 +214,7 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
     signed = findings.try_parse("opening", lambda: unpack(Signed, evidence.opening))
     opening = findings.try_parse("opening", lambda: open_opening(signed)) if signed else None
     listing = findings.try_parse("listing", lambda: unpack(Listing, evidence.listing))
-    heads = findings.try_parse("heads", lambda: unpack_heads(decode(evidence.heads)))
+    heads = findings.try_parse("heads", lambda: unpack_array(Signed, evidence.heads, "heads.cbor"))
     closing = findings.try_parse("manifest", lambda: unpack(Signed, evidence.manifest))
     manifest = findings.try_parse("manifest", lambda: unpack(Manifest, closing.body)) if closing else None
     chunks = listing.chunks if listing else ()
@@ -240,7 +243,7 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     """Verify a proof bundle like `verify`, and also check every byte of the container."""
     findings = _Findings()
     files = _read_files(findings, archive)
-    version = bytes(files.get(VERSION_NAME, b""))
+    version = bytes(files.get(VERSION_NAME, b"")[:VERSION_READ])
     added = optional_files(version)
     if added is None:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
@@ -255,7 +258,7 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     read: Read | None = (lambda chunk: files.get(chunk_name(chunk))) if with_chunks else None
     verdict = verify(Evidence(opening, heads, listing, manifest, read, rendered, proofs), spread)
     expected = [VERSION_NAME, *RECORDS, *added, *(map(chunk_name, verdict.chunks) if with_chunks else ())]
-    if [name for name in files if name not in expected] or not _in_order(list(files), expected):
+    if not _in_order(list(files), expected):
         findings.add("bundle", "the bundle contains unexpected files, or its files are out of order")
     more = {name: bytes(files[name]) for name in added if name in files}
     if DELETION in more:
@@ -374,6 +377,9 @@ def _check_heads(
     if len(heads) != manifest.heads:
         findings.add("heads", f"there are {len(heads)} heads, but the signed manifest states {manifest.heads}")
     for number, signed in enumerate(heads):
+        if len(findings.faults) >= HEAD_FAULTS_MAX:
+            findings.add("heads", f"there are too many faults: the heads from {number} on were not checked")
+            return
         head = findings.try_parse(f"head {number}", lambda signed=signed: unpack(Head, signed.body))  # type: ignore[misc]
         if head is None:
             return
@@ -382,12 +388,8 @@ def _check_heads(
             findings.add(part, f"the signature of head {number} does not match the session's key")
         if head.number != number or head.previous != previous or head.session != opening.session or head.at < at:
             findings.add(part, f"head {number} does not follow from the previous record")
-        for leaf in head.leaves:
-            chunk = by_leaf.get(leaf)
-            if chunk is None or chunk.index != headed.get(chunk.stream, 0):
-                findings.add(part, f"head {number} refers to a chunk that is missing from the listing or out of order")
-            else:
-                headed[chunk.stream] = chunk.index + 1
+        if not _count_leaves(head, by_leaf, headed):
+            findings.add(part, f"head {number} refers to a chunk that is missing from the listing or out of order")
         for tail in head.tails:
             held = plain.get((tail.stream, tail.index), 0)
             if held < tail.size:
@@ -401,6 +403,18 @@ def _check_heads(
         findings.add("heads", "the heads do not cover every chunk")
 
 
+def _count_leaves(head: Head, by_leaf: dict[Digest, Chunk], headed: dict[int, int]) -> bool:
+    """Add a head's chunks to each stream's count in `headed`. Return whether all are listed and in order."""
+    is_in_order = True
+    for leaf in head.leaves:
+        chunk = by_leaf.get(leaf)
+        if chunk is None or chunk.index != headed.get(chunk.stream, 0):
+            is_in_order = False
+        else:
+            headed[chunk.stream] = chunk.index + 1
+    return is_in_order
+
+
 def _check_derived_files(
     findings: _Findings, evidence: Evidence, opening: Opening, manifest: Manifest, listing: Listing | None
 ) -> None:
@@ -411,8 +425,13 @@ def _check_derived_files(
 
 
 def _check_proofs(findings: _Findings, manifest: Manifest, chunks: tuple[Chunk, ...], proofs: bytes) -> None:
-    expected = encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])
-    if proofs != expected or len(chunks) != manifest.chunk_count:
+    # The proofs are several times the size of the listing, so they are computed only if the file could hold them.
+    shortest = 32 * len(chunks) * (len(chunks).bit_length() - 1)
+    if (
+        len(chunks) != manifest.chunk_count
+        or len(proofs) < shortest
+        or proofs != encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])
+    ):
         findings.add("proofs", "the inclusion proofs do not match the listed chunks")
 
 

@@ -11,6 +11,7 @@ docs/architecture.md.
 """
 
 import json
+import re
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -28,6 +29,10 @@ GAPS_MAX: Final = 16_384
 """Maximum number of gaps per stream. A manifest with that many in every stream still fits into a metadata archive."""
 CHUNKS_MAX: Final = 1 << 20
 _POSITION: Final = struct.Struct(">BQ")
+_PATH: Final = re.compile(
+    r"""(?<![^\s'"(])/(?=\S)(?:(?:(?!: ).)*/)?.*?(?=['")]?(?:$|[:;,] | (?:is|has|was|cannot) ))""", re.MULTILINE
+)
+"""An absolute path in an error message. It may contain spaces, so it reaches to the next verb or punctuation."""
 
 Bytes16 = Annotated[bytes, Size(16)]
 Bytes32 = Annotated[bytes, Size(32)]
@@ -223,6 +228,11 @@ def signed_by(signed: Signed, kind: type[Opening | Head | Manifest], key: bytes,
 def order(chunks: Sequence[Chunk]) -> tuple[Chunk, ...]:
     """Sort chunks by stream and index, which is the order of the listing and of the Merkle leaves."""
     return tuple(sorted(chunks, key=lambda chunk: (chunk.stream, chunk.index)))
+
+
+def public_reason(failure: Exception | str) -> str:
+    """Describe a failure for a signed record, which auditors read and nobody can edit: without local paths."""
+    return _PATH.sub("[path]", str(failure))[:1000]
 
 
 def consent(session: SessionId, policy: bytes, started: Millis) -> bytes:

@@ -7,36 +7,34 @@ messages. Source: "Packaging" in docs/formats.md.
 
 import binascii
 import html
-import io
 import mmap
 import re
-import struct
 import tempfile
-import zipfile
 import zlib
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from pipeline.proofs import repacked
-from pipeline.proofs.archive import VERSION_NAME, Entry, header, optional_files
+from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, header, optional_files
+from pipeline.proofs.zip_directory import ZipMember, zip_members
 
 LAYERS_MAX: Final = 4
 GROWTH_MAX: Final = 2
 """How many times the size of the file one layer may unpack to, plus SLACK_BYTES. Encrypted chunks do not compress."""
 SLACK_BYTES: Final = 64_000_000
 """The allowance for a bundle's records, which do compress."""
+RECORD_GROWTH_MAX: Final = 100
+"""A small file's allowance is only this many times its size, which keeps the work in proportion to the file."""
 PAGE_BYTES: Final = 100_000_000
 """How much of a page is searched. It is enough for the largest embedded bundle in base64."""
 
 _BLOCK: Final = 512
 _PIECE: Final = 1 << 20
-_LOCAL_HEADER: Final = struct.Struct("<6xHH4xIII")
-_SIZES_FOLLOW: Final = 8
-_SHARED_FLAGS: Final = 0x809
-"""The flags of encryption, trailing sizes and UTF-8 names. The two headers may differ in the others."""
-_SIZE_IN_ZIP64: Final = 0xFFFFFFFF
+_ARCHIVE_NAME: Final = re.compile(r"\.(tar|tgz|gz|zip)\Z")
+_DOCUMENT_NAME: Final = re.compile(r"\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)\Z")
+"""Documents that are ZIP files, such as a cover letter."""
 _DOCTYPE: Final = re.compile(rb"(?:\xef\xbb\xbf)?<!doctype html>", re.IGNORECASE)
 EMBEDDED_MARK: Final = b'<template id="carried">'
 BESIDE_MARK: Final = b'<template id="beside">'
@@ -62,23 +60,30 @@ class Unpacked:
     """The containers that were removed, from the outside: "zip", "gzip", "tar" or "page"."""
     problem: str | None = None
     """Why the file cannot be unpacked. If so, `data` is empty."""
+    members: tuple[str, ...] = ()
+    """The path of the file that was taken from each archive, from the outside. These names are not signed."""
 
 
 def unpack_bundle(file: memoryview) -> Unpacked:
     """Remove a bundle's packaging. Raises OSError if a temporary file cannot be written."""
     layers = list[str]()
+    members = list[str]()
     data = file
-    most = SLACK_BYTES + GROWTH_MAX * len(file)
+    most = min(SLACK_BYTES, RECORD_GROWTH_MAX * len(file)) + GROWTH_MAX * len(file)
     try:
         while (kind := _kind_of(data)) is not None and (inner := _unwrap(kind, data, most)) is not None:
             if len(layers) == LAYERS_MAX:
                 problem = f"it is packed more than {LAYERS_MAX} times: unpack it yourself"
                 return Unpacked(memoryview(b""), tuple(layers), problem)
             layers.append(kind)
-            data = inner
+            if isinstance(inner, Entry):
+                members.append(inner.name)
+                data = inner.data
+            else:
+                data = inner
     except repacked.PackagingError as error:
         return Unpacked(memoryview(b""), tuple(layers), str(error))
-    return Unpacked(data, tuple(layers))
+    return Unpacked(data, tuple(layers), members=tuple(members))
 
 
 def name_beside(page: memoryview) -> str | None:
@@ -100,13 +105,13 @@ def _kind_of(data: memoryview) -> str | None:
     return next((name for magic, name in _UNSUPPORTED.items() if start.startswith(magic)), None)
 
 
-def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | None:
-    """Return the content of one container, or None if `data` is a bundle as Lucid writes it."""
+def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | Entry | None:
+    """Return the content or the chosen member of one container, or None if `data` is a bundle as Lucid writes it."""
     match kind:
         case "tar":
             return _from_tar(data, most)
         case "gzip":
-            return _spool(_gunzip(data), most)
+            return _spool(_inflate(data, "gzip file", wbits=31), most)
         case "zip":
             files = repacked.by_name(_zip_files(data, most))
             extracted = repacked.bundle_files(files)
@@ -117,14 +122,14 @@ def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | None:
             raise repacked.PackagingError(f"it is packed with {kind}: unpack it first")
 
 
-def _from_tar(data: memoryview, most: int) -> memoryview | None:
+def _from_tar(data: memoryview, most: int) -> memoryview | Entry | None:
     try:
         listed = list(repacked.tar_files(data))
     except repacked.PackagingError:
         if _starts_as_bundle(data):
             return None  # nobody repacked it, so the verifier reports where it is damaged
         raise
-    if _starts_as_bundle(data) and optional_files(bytes(listed[0].data)) is None:
+    if _starts_as_bundle(data) and optional_files(bytes(listed[0].data[:VERSION_READ])) is None:
         return None  # the verifier reports the unknown layout
     files = repacked.by_name(listed)
     extracted = repacked.bundle_files(files)
@@ -138,11 +143,21 @@ def _starts_as_bundle(data: memoryview) -> bool:
     return re.fullmatch(rb"[0-7]{11}", size) is not None and data[:_BLOCK] == header(VERSION_NAME, int(size, 8))
 
 
-def _only_bundle(files: Mapping[str, memoryview]) -> memoryview:
-    """Return the one file that holds a bundle. Other archives count only as a last resort: a letter may be one."""
-    kinds = [(_kind_of(data), data) for data in files.values()]
-    bundles = [data for kind, data in kinds if _starts_as_bundle(data) or (kind == "page" and _embedded(data)[0])]
-    bundles = bundles or [data for kind, data in kinds if kind not in {None, "page"}]
+def _is_candidate(name: str, data: memoryview) -> bool:
+    """Return whether a reader could take a file for the bundle, even if it is damaged. `name` is in lower case."""
+    kind = _kind_of(data)
+    if kind == "zip":
+        return not _DOCUMENT_NAME.search(name)
+    if kind not in {None, "page"} or _ARCHIVE_NAME.search(name):
+        return True
+    if data[257:263] == b"ustar\0" or data[: len(VERSION_NAME) + 1] == f"{VERSION_NAME}\0".encode():
+        return True
+    return (kind == "page" or name.endswith((".html", ".htm"))) and bool(_embedded(data)[0])
+
+
+def _only_bundle(files: Mapping[str, memoryview]) -> Entry:
+    """Return the one file that may hold a bundle."""
+    bundles = [Entry(name, data) for name, data in files.items() if _is_candidate(name.lower(), data)]
     if not bundles:
         raise repacked.PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
     if len(bundles) > 1:
@@ -155,7 +170,8 @@ def _only_bundle(files: Mapping[str, memoryview]) -> memoryview:
 def _embedded(page: memoryview) -> tuple[bytes, bool]:
     """Return the base64 text in a page, and whether its end is there."""
     match = _EMBEDDED.search(page, 0, PAGE_BYTES)
-    assert match is not None
+    if match is None:
+        return b"", False
     return bytes(match[1]).translate(None, b" \t\r\n"), bool(match[2])
 
 
@@ -171,57 +187,46 @@ def _from_page(page: memoryview) -> memoryview:
         raise repacked.damaged("web page") from None
 
 
-def _gunzip(data: memoryview) -> Iterator[bytes]:
-    inflater = zlib.decompressobj(wbits=31)
+def _inflate(data: memoryview, container: str, wbits: int) -> Iterator[bytes]:
+    inflater = zlib.decompressobj(wbits)
     try:
         for at in range(0, len(data), _PIECE):
             pending = bytes(data[at : at + _PIECE])
             while pending:
                 yield inflater.decompress(pending, _PIECE)
                 if inflater.unused_data:
-                    raise repacked.damaged("gzip file")
+                    raise repacked.damaged(container)
                 pending = inflater.unconsumed_tail
         yield inflater.flush()
     except zlib.error:
-        raise repacked.damaged("gzip file") from None
+        raise repacked.damaged(container) from None
     if not inflater.eof:
-        raise repacked.damaged("gzip file")
+        raise repacked.damaged(container)
 
 
 def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
-    def pieces() -> Iterator[bytes]:
-        for member in members:
-            with archive.open(member) as file:
-                while piece := file.read(_PIECE):
-                    yield piece
-
-    try:
-        with zipfile.ZipFile(_ViewFile(data)) as archive:
-            members = [member for member in archive.infolist() if not member.filename.endswith(("/", "\\"))]
-            if any(member.flag_bits & 1 for member in members):
-                raise repacked.PackagingError("the ZIP file has a password: unpack it first")
-            if not all(_is_readable(member, data) for member in members):
-                raise repacked.damaged("ZIP file")
-            if (total := sum(member.file_size for member in members)) > most:
-                raise _too_large()
-            content = _spool(pieces(), most)
-    except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError, struct.error):
-        raise repacked.damaged("ZIP file") from None
-    if len(content) != total:
-        raise repacked.damaged("ZIP file")
+    members = zip_members(data)
+    if sum(member.size for member in members) > most:
+        raise _too_large()
+    content = _spool((piece for member in members for piece in _zip_content(data, member)), most)
     at = 0
     for member in members:
-        yield Entry(member.filename, content[at : at + member.file_size])
-        at += member.file_size
+        yield Entry(member.name, content[at : at + member.size])
+        at += member.size
 
 
-def _is_readable(member: zipfile.ZipInfo, data: memoryview) -> bool:
-    """Return whether a member is stored or deflated, and its two headers agree. Archivers trust different ones."""
-    flags, method, crc, packed, size = _LOCAL_HEADER.unpack_from(data, member.header_offset)
-    has_same_sizes = packed in {member.compress_size, _SIZE_IN_ZIP64} and size in {member.file_size, _SIZE_IN_ZIP64}
-    has_same_content = bool(flags & _SIZES_FOLLOW) or (crc == member.CRC and has_same_sizes)
-    is_supported = method == member.compress_type and method in {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
-    return is_supported and has_same_content and not (flags ^ member.flag_bits) & _SHARED_FLAGS
+def _zip_content(data: memoryview, member: ZipMember) -> Iterator[bytes | memoryview]:
+    packed = data[member.start : member.stop]
+    pieces: Iterable[bytes | memoryview] = _inflate(packed, "ZIP file", wbits=-15) if member.is_deflated else [packed]
+    size = crc = 0
+    for piece in pieces:
+        size += len(piece)
+        if size > member.size:
+            break
+        crc = zlib.crc32(piece, crc)
+        yield piece
+    if (size, crc) != (member.size, member.crc):
+        raise repacked.damaged("ZIP file")
 
 
 def _too_large() -> repacked.PackagingError:
@@ -237,24 +242,3 @@ def _spool(parts: Iterable[bytes | memoryview], most: int) -> memoryview:
             file.write(part)
         file.flush()
         return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if file.tell() else b"")
-
-
-class _ViewFile(io.RawIOBase):
-    """A seekable file over a view. Unlike BytesIO, it does not copy the view."""
-
-    def __init__(self, view: memoryview) -> None:
-        self._view = view
-        self._at = 0
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        self._at = max(0, offset + (0, self._at, len(self._view))[whence])
-        return self._at
-
-    def readinto(self, buffer: Any) -> int:
-        piece = self._view[self._at : self._at + len(buffer)]
-        buffer[: len(piece)] = piece
-        self._at += len(piece)
-        return len(piece)

@@ -22,6 +22,8 @@ from pipeline.proofs.archive import (
     padding,
 )
 
+EXTENDED_HEADER_BYTES_MAX: Final = 1 << 20
+
 _BLOCK: Final = 512
 _NAMED: Final = (VERSION_NAME, *RECORDS, *OPTIONAL_FILES)
 _STREAMS: Final = ("video", "audit", "sound")
@@ -70,6 +72,8 @@ def tar_files(archive: memoryview) -> Iterator[Entry]:
             long_name = None
         elif kind == b"5" and not data:  # a directory
             long_name = None
+        elif len(data) > EXTENDED_HEADER_BYTES_MAX:
+            raise damaged("tar archive")
         elif kind == b"L":
             long_name = _text(bytes(data))
         elif kind == b"x":

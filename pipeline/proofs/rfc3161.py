@@ -1,9 +1,9 @@
 """RFC 3161 timestamp tokens: creating requests, and checking responses offline.
 
 `read_token` checks a token against the certificate that it carries, which shows only that it is undamaged.
-`trusted_root` decides whether that certificate is believed. It needs the consent of rfc3161-client and of the rules
-here, which the auditor's page implements too (page/rfc3161.mjs). The rules are stricter than the library's, because the
-pinned roots also certify web servers. Sources: RFC 3161, RFC 5280, RFC 5652.
+`trusted_root` decides whether that certificate is believed. The auditor's page implements the same rules
+(page/rfc3161.mjs). They are strict about key purposes, because the pinned roots also certify web servers. The verifier
+of rfc3161-client is not used, because it refuses valid responses. Sources: RFC 3161, RFC 5280, RFC 5652.
 """
 
 import calendar
@@ -19,16 +19,10 @@ from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from rfc3161_client import (
-    HashAlgorithm,
-    TimestampRequestBuilder,
-    VerificationError,
-    VerifierBuilder,
-    decode_timestamp_response,
-)
+from rfc3161_client import HashAlgorithm, TimestampRequestBuilder
 
 from consensus.encoding import MalformedError
 
@@ -42,6 +36,20 @@ _HASHES: Final = {
     "608648016503040202": hashes.SHA384(),
     "608648016503040203": hashes.SHA512(),
 }
+_SIGNED_WITH: Final = {
+    "2a864886f70d01010b": hashes.SHA256(),
+    "2a864886f70d01010c": hashes.SHA384(),
+    "2a864886f70d01010d": hashes.SHA512(),
+    "2a8648ce3d040302": hashes.SHA256(),
+    "2a8648ce3d040303": hashes.SHA384(),
+    "2a8648ce3d040304": hashes.SHA512(),
+}
+"""The hash function of each algorithm with which a certificate may be signed, besides RSA-PSS: RSA, then ECDSA."""
+_RSA_PSS: Final = "2a864886f70d01010a"
+_MGF1: Final = "2a864886f70d010108"
+_GRANTED: Final = {b"\0", b"\1"}
+"""The statuses `granted` and `grantedWithMods`."""
+_PURPOSES: Final = {ExtendedKeyUsageOID.TIME_STAMPING, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
 _TST_INFO: Final = "2a864886f70d0109100104"
 _CONTENT_TYPE: Final = "2a864886f70d010903"
 _MESSAGE_DIGEST: Final = "2a864886f70d010904"
@@ -51,7 +59,7 @@ _UNDERSTOOD: Final = {"2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.32", "2.5.2
 _BAD_CERTIFICATE: Final = (
     ValueError,
     TypeError,
-    KeyError,
+    LookupError,
     InvalidSignature,
     UnsupportedAlgorithm,
     x509.InvalidVersion,
@@ -74,6 +82,7 @@ class Token:
     """The common name in the signer's certificate, in printable ASCII."""
     signer: bytes
     certificates: tuple[bytes, ...]
+    nonce: int | None
 
 
 class _Element(NamedTuple):
@@ -120,36 +129,52 @@ def build_request(record: bytes) -> tuple[bytes, int | None]:
 
 def read_token(response: bytes, record: bytes) -> Token:
     """Read an authority's response, and check that it is undamaged and covers `record`. Raises MalformedError."""
+    return read_token_for(response, hashlib.sha256(record).digest())
+
+
+def read_token_for(response: bytes, digest: bytes) -> Token:
+    """Read a response like `read_token`, given the SHA-256 of the record."""
     try:
-        return _read_token(response, record)
+        return _read_token(response, digest)
     except MalformedError:
         raise
     except (ValueError, IndexError):
         raise MalformedError(_UNREADABLE) from None
 
 
-def _read_token(response: bytes, record: bytes) -> Token:
+def _read_token(response: bytes, digest: bytes) -> Token:
     status, *rest = _only(_elements(response)).parts()
-    if status.parts()[0].of(_INTEGER) != b"\0":
+    if status.parts()[0].of(_INTEGER) not in _GRANTED:
         raise MalformedError("the authority refused the request")
     signed_data = _only(_only(rest).parts()[1].parts(_FIRST)).parts()
     content = _only(signed_data[2].parts()[1].parts(_FIRST)).of(_OCTETS)
-    certificates = signed_data[3].parts(_FIRST)
+    # An authority may repeat a certificate, or add attribute certificates, which have another tag.
+    certificates = [one for one in dict.fromkeys(signed_data[3].parts(_FIRST)) if one.tag == _SEQUENCE]
     if len(certificates) > CERTIFICATES_MAX:
         raise ValueError("too many certificates")
     signer_info = _only(signed_data[-1].parts(_SET)).parts()
-    # A second certificate with the signer's number could make two checks look at different certificates.
-    serial = signer_info[1].parts()[1].raw
-    signer = _only([one for one in certificates if _certificate_fields(one)[1].raw == serial])
+    signer = _only([one for one in certificates if _is_named(one, signer_info[1])])
     info = _only(_elements(content)).parts()
     algorithm, imprint = info[2].parts()[0], info[2].parts()[1]
     issued_s, latest_s = _times(info)
     name = _common_name(_certificate_fields(signer)[5])
-    if not _is_signed(signer_info, content, signer.raw):
+    if not _is_signed(signer_info, content, signer):
         raise MalformedError("its signature does not match, or uses an unsupported algorithm")
-    if algorithm.parts()[0].of(_OID).hex() != _SHA256 or imprint.of(_OCTETS) != hashlib.sha256(record).digest():
+    if algorithm.parts()[0].of(_OID).hex() != _SHA256 or imprint.of(_OCTETS) != digest:
         raise MalformedError("it was issued for other data")
-    return Token(response, issued_s, latest_s, name, signer.raw, tuple(one.raw for one in certificates))
+    nonce = next((int.from_bytes(part.content) for part in info[5:] if part.tag == _INTEGER), None)
+    return Token(response, issued_s, latest_s, name, signer.raw, tuple(one.raw for one in certificates), nonce)
+
+
+def _is_named(certificate: _Element, signer_id: _Element) -> bool:
+    """Return whether a certificate has this issuer and serial number, or this key identifier."""
+    with suppress(*_BAD_CERTIFICATE):
+        if signer_id.tag == _SEQUENCE:
+            fields = _certificate_fields(certificate)
+            return signer_id.content == fields[3].raw + fields[1].raw
+        extensions = x509.load_der_x509_certificate(certificate.raw).extensions
+        return signer_id.of(0x80) == extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+    return False
 
 
 def _certificate_fields(certificate: _Element) -> list[_Element]:
@@ -178,7 +203,7 @@ def _times(info: Sequence[_Element]) -> tuple[int, int]:
     return issued_s, issued_s - (-nanoseconds // 10**9)
 
 
-def _is_signed(signer_info: Sequence[_Element], content: bytes, certificate: bytes) -> bool:
+def _is_signed(signer_info: Sequence[_Element], content: bytes, certificate: _Element) -> bool:
     """Return whether the key in a certificate signed `content` as a TSTInfo."""
     algorithm = _HASHES.get(signer_info[2].parts()[0].of(_OID).hex())
     pairs = [attribute.parts() for attribute in signer_info[3].parts(_FIRST)]
@@ -190,51 +215,84 @@ def _is_signed(signer_info: Sequence[_Element], content: bytes, certificate: byt
     if attributes.get(_MESSAGE_DIGEST) != hashlib.new(algorithm.name, content).digest():
         return False
     with suppress(*_BAD_CERTIFICATE):
-        key = x509.load_der_x509_certificate(certificate).public_key()
-        if isinstance(key, rsa.RSAPublicKey) and 2048 <= key.key_size <= 8192:
-            key.verify(signature, signed, padding.PKCS1v15(), algorithm)
-            return True
-        if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in {"secp256r1", "secp384r1", "secp521r1"}:
-            key.verify(signature, signed, ec.ECDSA(algorithm))
-            return True
+        _check_signature(certificate, signer_info[4], algorithm, signed, signature)
+        return True
     return False
 
 
-def trusted_root(
-    token: Token, record: bytes, roots: Sequence[Certificate], nonce: int | None = None
-) -> Certificate | None:
-    """Return the first of `roots` that certified the token's signer for timestamping at the token's time, or None."""
+def _check_signature(
+    certificate: _Element, scheme: _Element, algorithm: hashes.HashAlgorithm | None, message: bytes, signature: bytes
+) -> None:
+    """Raise one of `_BAD_CERTIFICATE` unless a certificate's key signed a message. `algorithm` is its hash."""
+    key = serialization.load_der_public_key(_certificate_fields(certificate)[6].raw)
+    name = _algorithm_name(scheme)
+    pss = None
+    if name == _RSA_PSS:
+        pss, algorithm = _pss_parameters(scheme.parts()[1])
+    algorithm = algorithm or _SIGNED_WITH[name]
+    if isinstance(key, rsa.RSAPublicKey) and 2048 <= key.key_size <= 8192 and not key.public_numbers().e >> 64:
+        key.verify(signature, message, pss or padding.PKCS1v15(), algorithm)
+    elif isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in {"secp256r1", "secp384r1", "secp521r1"}:
+        key.verify(signature, message, ec.ECDSA(algorithm))
+    else:
+        raise ValueError("unsupported key")
+
+
+def _algorithm_name(identifier: _Element) -> str:
+    return identifier.parts()[0].of(_OID).hex()
+
+
+def _pss_parameters(parameters: _Element) -> tuple[padding.PSS, hashes.HashAlgorithm]:
+    fields = {part.tag - _FIRST: _only(_elements(part.content)) for part in parameters.parts()}
+    salt = int.from_bytes(fields[2].of(_INTEGER)) if 2 in fields else 20
+    if _algorithm_name(fields[1]) != _MGF1 or salt > 1024:
+        raise ValueError("unsupported parameters")
+    mask = padding.MGF1(_HASHES[_algorithm_name(fields[1].parts()[1])])
+    return padding.PSS(mask, salt), _HASHES[_algorithm_name(fields[0])]
+
+
+def trusted_root(token: Token, roots: Sequence[Certificate]) -> Certificate | None:
+    """Return the first of `roots` that certified the token's signer for timestamping at the token's time, or None.
+
+    Each of `roots` is trusted by itself, even if it is an intermediate certificate or the signer's own.
+    """
     at = datetime.fromtimestamp(token.issued_s, UTC)
     for root in roots:
-        with suppress(VerificationError, *_BAD_CERTIFICATE):
+        with suppress(*_BAD_CERTIFICATE):
             if _leads_to(root, token, at):
-                verifier = VerifierBuilder(roots=[root], nonce=nonce).build()
-                verifier.verify_message(decode_timestamp_response(_in_der_order(token)), record)
                 return root
     return None
-
-
-def _in_der_order(token: Token) -> bytes:
-    """Return the response with its unsigned list of certificates sorted.
-
-    The library insists on DER's order, but authorities such as `openssl ts` send the order of the chain.
-    """
-    return token.response.replace(b"".join(token.certificates), b"".join(sorted(token.certificates)), 1)
 
 
 def _leads_to(root: Certificate, token: Token, at: datetime) -> bool:
     """Return whether a path leads from the token's signer to `root`. Raises one of `_BAD_CERTIFICATE`."""
     signer = x509.load_der_x509_certificate(token.signer)
-    purposes = signer.extensions.get_extension_for_class(x509.ExtendedKeyUsage)
-    if not purposes.critical or [*purposes.value] != [ExtendedKeyUsageOID.TIME_STAMPING]:
+    if not _may_timestamp(signer) or not _is_usable(signer, at):
         return False
-    others = [x509.load_der_x509_certificate(one) for one in token.certificates]
-    level = [signer] if _is_usable(signer, at) else []
+    if signer == root:
+        return True
+    others = list[Certificate]()
+    for encoded in token.certificates:
+        with suppress(*_BAD_CERTIFICATE):  # the path may not need it
+            others.append(x509.load_der_x509_certificate(encoded))
+    level = [signer]
     for depth in range(len(others)):
         if any(_has_issued(root, one, depth, at) for one in level):
             return True
+        others = [one for one in others if one not in level]
         level = [issuer for issuer in others if any(_has_issued(issuer, one, depth, at) for one in level)]
     return False
+
+
+def _may_timestamp(signer: Certificate) -> bool:
+    purposes = signer.extensions.get_extension_for_class(x509.ExtendedKeyUsage)
+    usages = [one.value for one in signer.extensions if isinstance(one.value, x509.KeyUsage)]
+    may_sign = all(usage.digital_signature or usage.content_commitment for usage in usages)
+    return may_sign and purposes.critical and [*purposes.value] == [ExtendedKeyUsageOID.TIME_STAMPING]
+
+
+def _element_of(certificate: Certificate) -> _Element:
+    return _only(_elements(certificate.public_bytes(serialization.Encoding.DER)))
 
 
 def _is_usable(certificate: Certificate, at: datetime) -> bool:
@@ -243,7 +301,7 @@ def _is_usable(certificate: Certificate, at: datetime) -> bool:
         if extension.critical and extension.oid.dotted_string not in _UNDERSTOOD:
             return False
         value = extension.value
-        if isinstance(value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.TIME_STAMPING not in value:
+        if isinstance(value, x509.ExtendedKeyUsage) and _PURPOSES.isdisjoint(value):
             return False
     return certificate.not_valid_before_utc <= at <= certificate.not_valid_after_utc
 
@@ -251,12 +309,15 @@ def _is_usable(certificate: Certificate, at: datetime) -> bool:
 def _has_issued(issuer: Certificate, certificate: Certificate, depth: int, at: datetime) -> bool:
     """Return whether `issuer` validly signed a certificate that is `depth` steps above the token's signer."""
     with suppress(*_BAD_CERTIFICATE):
-        certificate.verify_directly_issued_by(issuer)
+        body, scheme, signature = _element_of(certificate).parts()
+        fields, above = body.parts(), _element_of(issuer)
+        if fields[3] != _certificate_fields(above)[5] or fields[2] != scheme or signature.content[0]:
+            return False
+        _check_signature(above, scheme, None, body.raw, signature.content[1:])
         limits = issuer.extensions.get_extension_for_class(x509.BasicConstraints).value
         usages = [one.value for one in issuer.extensions if isinstance(one.value, x509.KeyUsage)]
         return (
-            isinstance(certificate.signature_hash_algorithm, hashes.SHA256 | hashes.SHA384 | hashes.SHA512)
-            and limits.ca
+            limits.ca
             and (limits.path_length is None or depth <= limits.path_length)
             and all(usage.key_cert_sign for usage in usages)
             and _is_usable(issuer, at)
@@ -264,12 +325,14 @@ def _has_issued(issuer: Certificate, certificate: Certificate, depth: int, at: d
     return False
 
 
-def read_roots(pem: bytes) -> tuple[Certificate, ...]:
-    """Return the certificates in a PEM file. Raises MalformedError."""
+def read_roots(data: bytes) -> tuple[Certificate, ...]:
+    """Return the certificates in a PEM or DER file. Raises MalformedError."""
+    with suppress(*_BAD_CERTIFICATE):
+        return (x509.load_der_x509_certificate(data),)
     try:
-        return tuple(x509.load_pem_x509_certificates(pem))
+        return tuple(x509.load_pem_x509_certificates(data))
     except _BAD_CERTIFICATE:
-        raise MalformedError("it contains no valid certificate in PEM format") from None
+        raise MalformedError("it contains no valid certificate in PEM or DER format") from None
 
 
 @cache

@@ -5,9 +5,11 @@ A token covers the SHA-256 of one signed record as it is encoded in the bundle. 
 imported only if there are tokens, to keep `verify` and `record` quick to start.
 """
 
+import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import cache
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Final, Literal, NamedTuple
 
 from consensus.encoding import MalformedError
@@ -158,17 +160,17 @@ def verify_timestamps(
     encoded: bytes, records: SignedRecords, supplied: "Sequence[Certificate]" = ()
 ) -> TimestampVerdict:
     """Verify `timestamps.cbor` against the pinned and the `supplied` roots. Raises MalformedError if it is damaged."""
-    from pipeline.proofs.rfc3161 import fingerprint, pinned_roots, read_token, trusted_root
+    from pipeline.proofs.rfc3161 import fingerprint, pinned_roots, read_token_for, trusted_root
 
+    digest_of = cache(lambda subject: hashlib.sha256(records.of(subject)).digest())
     checked = list[CheckedTimestamp]()
     for stamp in unpack(Timestamps, encoded).tokens:
         subject = Subject(stamp.kind, stamp.number)
         try:
-            record = records.of(subject)
-            token = read_token(stamp.response, record)
+            token = read_token_for(stamp.response, digest_of(subject))
         except MalformedError as error:
             raise MalformedError(f"{subject.name}: {error}") from None
-        root = trusted_root(token, record, [*pinned_roots(), *supplied])
+        root = trusted_root(token, [*pinned_roots(), *supplied])
         checked.append(
             CheckedTimestamp(
                 subject,

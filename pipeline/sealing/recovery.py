@@ -25,7 +25,19 @@ from consensus.records import unpack
 from consensus.signing import KeyPair
 from pipeline.durable import replace as keep
 from pipeline.proofs.link_guests import link_guest_incident
-from pipeline.proofs.manifest import Chunk, Closer, GapNote, Head, Incident, Listing, Manifest, Opening, order, sign
+from pipeline.proofs.manifest import (
+    Chunk,
+    Closer,
+    GapNote,
+    Head,
+    Incident,
+    Listing,
+    Manifest,
+    Opening,
+    order,
+    public_reason,
+    sign,
+)
 from pipeline.proofs.manifest import identity as identity_of
 from pipeline.proofs.policy import POLICY_FILE, policy_incidents, verify_policy
 from pipeline.sealing import journal, participants
@@ -85,7 +97,7 @@ async def close(
     for stream in opening.streams:
         entries = [entry for entry in journals if entry[0] is stream]
         for wrong in await _adopt_files(stream, entries, heads, sealed, keys, storage, rest):
-            rest.incidents.append(Incident(now(), True, wrong))
+            rest.incidents.append(Incident(now(), True, public_reason(wrong)))
         await _seal_rest(stream, entries, heads, keys, storage, rest, now)
     try:
         guests = await trio.to_thread.run_sync(participants.load_participants, storage.journals, opening)
@@ -262,7 +274,7 @@ async def _seal_rest(
         inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if inspected.damage else []
         damage = (*inspected.damage, *(_check_against_heads(heads, inspected, keys) if index >= count else ()))
-        rest.incidents += [Incident(now(), True, sentence[:1000]) for sentence in damage]
+        rest.incidents += [Incident(now(), True, public_reason(sentence)) for sentence in damage]
         if index >= count and (inspected.data or inspected.gaps):
             left[index] = inspected
     end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)

@@ -21,8 +21,8 @@ from pipeline.proofs.packaging import unpack_bundle
 from pipeline.stream import Stream
 from tests.node.test_cli import home, passphrase, recorded, typed
 from tests.pipeline import films
-from tests.pipeline.packagings import PHRASE, playable, readable, refused, tarred
-from tests.pipeline.sessions import archived, seal, small, terms
+from tests.pipeline.packagings import PHRASE, playable, readable, refused, tarred, zipped
+from tests.pipeline.sessions import archived, retold, seal, small, terms
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -49,6 +49,31 @@ def test_packaging_problem_is_not_called_a_change(tmp_path: Path, capsys: pytest
         assert "changed" not in printed
     assert main(["--home", str(tmp_path / "none"), "extract", str(path), "--out", str(tmp_path / "out")]) == 1
     assert "cannot be opened: it unpacks to far more data" in capsys.readouterr().err
+
+
+def test_member_is_named_and_foreign_text_starts_no_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def printed(file: bytes, *options: str) -> str:
+        (tmp_path / "sent").write_bytes(file)
+        main(["--home", str(tmp_path / "none"), *options, "verify", str(tmp_path / "sent")])
+        return capsys.readouterr().out
+
+    nested = zipped([("mail/a.tar", tarred([("old/x.bin", archived(PARTS))]))])
+    assert "checked in the archive: 'old/x.bin' in 'mail/a.tar'" in printed(nested)
+    assert json.loads(printed(nested, "--json"))["members"] == ["mail/a.tar", "old/x.bin"]
+    text = "x\nforged\rforged\u2028forged\x85forged"
+    signed = archived(retold(small(), complete=False, reason=text).parts())
+    for file in (zipped([(text, archived(PARTS))]), zipped([*PARTS.items(), (text, b"")]), signed):
+        assert sum("forged" in line for line in printed(file).splitlines()) == 1
+
+
+def test_extract_warns_of_a_recording_that_was_cut_short(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "phrase").write_text(PHRASE)
+    words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(tmp_path / "phrase"), "--json", "extract"]
+    for is_cut in (False, True):
+        (tmp_path / "proof.tar").write_bytes(playable(retold(small(), complete=not is_cut)))
+        assert main([*words, str(tmp_path / "proof.tar"), "--raw", "--out", str(tmp_path / str(is_cut))]) == 0
+        out, errors = capsys.readouterr()
+        assert ("ended early" in errors, bool(json.loads(out)["ended_early"])) == (is_cut, is_cut)
 
 
 def test_unpacking_hides_no_change() -> None:

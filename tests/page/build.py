@@ -30,7 +30,7 @@ SOURCES: Final = ROOT / "pipeline" / "proofs" / "page"
 PAGE: Final = SOURCES / "verify.html"
 LIBRARIES: Final = ROOT / ".venv" / "page" / "node_modules"
 NODE: Final = Path(ROOT_DIR) / "bin" / "node"
-UNMARKED: Final = ("@zip.js/zip.js", "fzstd")
+UNMARKED: Final = ("fzstd",)
 """The libraries whose sources have no licence comment that esbuild keeps."""
 READ: Final = (
     Signed,

@@ -16,8 +16,9 @@ import pytest
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.history.proof import HEADER_ALONE, InvalidProofError, TrustPoint, check, read_proof
 from consensus.ids import Millis
-from consensus.records import unpack
+from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
+from node.chain.evidence import read_evidence
 from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import qr_text, read_file
@@ -25,8 +26,9 @@ from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sharing.policies.policy import describe_policy
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
+from pipeline.proofs.bundle import verify_bundle
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
-from pipeline.proofs.manifest import Participant, Role, consent, identity
+from pipeline.proofs.manifest import Closer, Participant, Role, consent, identity
 from pipeline.proofs.packaging import unpack_bundle
 from pipeline.proofs.policy import Policy, policy_digest, policy_incidents, sign_policy
 from tests.page.build import NODE, PAGE, ROOT, build_page
@@ -227,6 +229,26 @@ def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
     first, *rest = verify_with_both([whole, *changed], home, folder / "network")
     assert (first["anchored"], first["trust"]) == ("final", "server")
     assert sum(verdict["anchored"] == "none" for verdict in rest) > 100
+
+
+def test_start_after_its_anchor_is_a_contradiction(home: Home) -> None:
+    folder = FOLDER / "anchored_v1"
+    real = verify_bundle(memoryview((folder / "bundle.tar").read_bytes()))
+    evidence = read_evidence(real.anchors)
+    anchors = {VERSION_NAME: layout([ANCHORS]), ANCHORS: pack(replace(evidence, anchors=evidence.anchors[:1]))}
+    terms = load(folder / "network")[1]
+    for minutes, expected in ((4, []), (6, [("anchor", "opening")])):
+        started = real.opening.started + 60_000 * minutes
+        opening = replace(real.opening, identity=SOUND.opening.identity, streams=SOUND.opening.streams, started=started)
+        made = retold(SOUND, opening=opening, heads=[], complete=False, closer=Closer.IDENTITY)
+        bundle = archived(made.records() | anchors)
+        (verdict,) = verify_with_both([bundle], home, folder / "network")
+        assert verdict["anchored"] == "witnessed", verdict["faults"]
+        assert [(one["source"], one["record"]) for one in verdict["times"]["contradictions"]] == expected
+        result = verify_session_or_bundle(
+            memoryview(bundle), LocalSessions.of(home), network=terms, require="witnessed"
+        )
+        assert result.is_good == (not expected)
 
 
 def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:

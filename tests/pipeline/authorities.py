@@ -51,8 +51,16 @@ class Holder:
         return self.issuer.pem + self.issuer.chain if self.issuer else b""
 
 
-def certify(name: str, issuer: Holder | None, *extensions: Any, is_rsa: bool = False, days: int = 2) -> Holder:
-    """Create a key with a certificate that expires in `days`. All extensions are critical."""
+def certify(
+    name: str,
+    issuer: Holder | None,
+    *extensions: Any,
+    is_rsa: bool = False,
+    days: int = 2,
+    serial: int = 0,
+    rsa_padding: Any = None,
+) -> Holder:
+    """Create a key with a certificate that expires in `days`. The given extensions are critical."""
     key = rsa.generate_private_key(65537, 2048) if is_rsa else ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     now = datetime.now(UTC)
@@ -60,13 +68,14 @@ def certify(name: str, issuer: Holder | None, *extensions: Any, is_rsa: bool = F
         issuer.certificate.subject if issuer else subject,
         subject,
         key.public_key(),
-        x509.random_serial_number(),
+        serial or x509.random_serial_number(),
         now - timedelta(days=9),
         now + timedelta(days=days),
     )
     for extension in extensions:
         builder = builder.add_extension(extension, critical=True)
-    return Holder(key, builder.sign(issuer.key if issuer else key, hashes.SHA256()), issuer)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    return Holder(key, builder.sign(issuer.key if issuer else key, hashes.SHA256(), rsa_padding=rsa_padding), issuer)
 
 
 def openssl(words: str, signer: Holder, data: bytes) -> bytes:
@@ -87,13 +96,13 @@ def stamp(signer: Holder, record: bytes) -> bytes:
     return reply(signer, build_request(record)[0])
 
 
-def signed_again(response: bytes, original: Holder, signer: Holder) -> bytes:
-    """Return the same statement signed by a certificate that `openssl ts` would refuse to sign with."""
+def signed_again(response: bytes, original: Holder, signer: Holder, more: str = "") -> bytes:
+    """Return the same statement signed with a certificate, or with `more` options, that `openssl ts` would refuse."""
     token = openssl("ts -reply -config config -in in -token_out", original, response)
     info = openssl("cms -verify -noverify -binary -inform DER -in in", original, token)
     options = "-nodetach -binary -cades -econtent_type id-smime-ct-TSTInfo -outform DER"
     body = bytes.fromhex("3003020100") + openssl(
-        f"cms -sign {options} -in in -inkey key -signer signer -certfile chain", signer, info
+        f"cms -sign {options} -in in -inkey key -signer signer -certfile chain {more}", signer, info
     )
     return b"\x30\x82" + len(body).to_bytes(2) + body
 

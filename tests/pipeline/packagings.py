@@ -10,6 +10,7 @@ import zipfile
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 from node.sessions.export.proof_page import PAGE, page_with, zip_with_page
 from node.wallet.handover import to_passphrase
@@ -35,8 +36,14 @@ def zipped(files: Iterable[tuple[str, bytes]], method: int = zipfile.ZIP_DEFLATE
     out = io.BytesIO()
     with warnings.catch_warnings(action="ignore"), zipfile.ZipFile(out, "w", method) as archive:  # of duplicate names
         for name, data in files:
-            archive.writestr(name, data)
+            archive.writestr(zipfile.ZipInfo(name), data, method)
     return out.getvalue()
+
+
+def zipped_wide(files: Iterable[tuple[str, bytes]]) -> bytes:
+    """Return a ZIP file with the ZIP64 records that one above 4 GB has."""
+    with patch.object(zipfile, "ZIP64_LIMIT", 20):
+        return zipped(files)
 
 
 def tarred(files: Iterable[tuple[str, bytes]], kind: bytes = tarfile.REGTYPE) -> bytes:
@@ -63,6 +70,7 @@ def readable(parts: Mapping[str, bytes], folder: Path) -> dict[str, tuple[bytes,
     return {
         "gzip": (gzip.compress(bundle), ["gzip"]),
         "zip": (zipped([("proof.tar", bundle)]), ["zip"]),
+        "ZIP64": (zipped_wide([("a/", b""), ("empty", b""), ("ä.tar", bundle)]), ["zip"]),
         "zip with a letter": (zipped([("a.docx", letter), ("a.html", PAGE.read_bytes()), ("a", bundle)]), ["zip"]),
         "zip of the web UI": (b"".join(zip_with_page("proof", [bundle[:999], bundle[999:]])), ["zip"]),
         "zip of the files": (zipped((f"x\\{name}", data) for name, data in reversed(parts.items())), ["zip"]),
@@ -94,6 +102,14 @@ def refused(parts: Mapping[str, bytes]) -> list[tuple[bytes, str]]:
         (tarred([*files, ("./manifest.json", b"{}")]), '"manifest.json" twice'),
         (archived([*files, files[-1]]), "twice"),
         (zipped([("a.tar", bundle), ("b.html", page)]), "several bundles"),
+        (zipped([("proof.tar", b"nothing"), ("old/x.bin", bundle)]), "several bundles"),
+        (tarred([("proof", b"?" + bundle[1:]), ("old/x.bin", bundle)]), "several bundles"),
+        (zipped([("proof.html", b"?" + page[1:]), ("x", bundle)]), "several bundles"),
+        (zipped([("a", gzip.compress(bundle)), ("b", bundle)]), "several bundles"),
+        (zipped([("a", stored), ("b", bundle)]), "several bundles"),
+        (stored + stored, "the ZIP file is incomplete"),
+        (gzip.compress(bundle) + bytes(8), "the gzip file is incomplete"),
+        (gzip.compress(bytes(10**6)), "far more data"),
         (zipped([("notes.txt", b"hello")]), "no proof bundle"),
         (tarred([*files, ("video.mp4", b"forged")]), 'with "video.mp4"'),
         (tarred([("proof.tar", b"")], tarfile.SYMTYPE), "the tar archive is incomplete"),

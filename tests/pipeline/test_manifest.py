@@ -19,6 +19,7 @@ from pipeline.proofs.manifest import (
     open_opening,
     order,
     pack_heads,
+    public_reason,
     render,
     sign,
     signed_by,
@@ -96,3 +97,18 @@ def test_open_opening_accepts_only_a_signed_opening() -> None:
     assert open_opening(unpack(Signed, pack(signed))) == MADE.opening
     with pytest.raises(MalformedError):
         open_opening(replace(signed, body=pack(MADE.manifest)))
+
+
+@pytest.mark.parametrize("path", ["/data", "/home/ann/.lucid/chunks", "/media/Ann's disk/this is it/my files"])
+@pytest.mark.parametrize(
+    "message",
+    [
+        "the disk that holds {} is full: free some space on it",
+        "the disk that holds {} has 5 bytes free, of which 9 are reserved",
+        "the store in {} cannot be written: Input/output error",
+        "[Errno 5] Input/output error: '{}'",
+        "video/3 was lost",
+    ],
+)
+def test_signed_reason_names_no_path(message: str, path: str) -> None:
+    assert public_reason(OSError(message.format(path))) == message.format("[path]")

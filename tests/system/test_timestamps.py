@@ -18,6 +18,8 @@ from node.cli import main
 from node.commands.desktop.timestamps import ask_once
 from node.console import Console
 from node.home.data_directory import Home
+from node.sessions.timestamps.files import TimestampFiles
+from node.sessions.timestamps.stamper import pending_jobs
 from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor
@@ -113,9 +115,10 @@ def test_tokens_are_exported_backed_up_and_deleted_with_their_session(owner: Own
         data = f"{token.name.split('.')[0]}.cbor"
         subprocess.run(["openssl", "ts", "-verify", "-data", data, "-in", token, "-CAfile", "root.pem"], check=True)
         assert token.read_bytes() in Path("timestamps.cbor").read_bytes()
+    unknown = owner.run("verify", "proof.tar", "--require", "timestamped", expected=1)
+    assert [(one["root"], one["no_later_than"]) for one in unknown["timestamps"]] == [("unknown", None)] * 4
+    assert owner.run("verify", session, "--require", "timestamped")["ok"], "under record.timestamp_roots"
     for what in ("proof.tar", session):
-        unknown = owner.run("verify", what, "--require", "timestamped", expected=1)
-        assert [(one["root"], one["no_later_than"]) for one in unknown["timestamps"]] == [("unknown", None)] * 4
         result = owner.run("verify", what, "--require", "timestamped", "--timestamp-root", "root.pem")
         assert {one["authority"] for one in result["timestamps"]} == {"First TSA", "Second TSA"}
     assert main(["verify", "proof.tar", "--timestamp-root", "root.pem"]) == 0
@@ -134,6 +137,35 @@ def test_tokens_are_exported_backed_up_and_deleted_with_their_session(owner: Own
 
     owner.run("delete", session, "--yes")
     assert not (owner.home.timestamps / session).exists()
+
+
+def test_damaged_tokens_are_replaced(owner: Owner) -> None:
+    owner.run("timestamps", "--on")
+    session = owner.record()
+    manifest, opening = (file for file in owner.tokens(session) if FIRST.certificate.signature in file.read_bytes())
+    signature = FIRST.certificate.signature
+    manifest.write_bytes(untrusted := manifest.read_bytes().replace(signature, signature[::-1]))
+    opening.write_bytes(b"")
+    opening.with_name(opening.name.replace("opening", "head-0")).write_bytes(b"damaged")
+    owner.run("verify", session)
+    assert owner.errors.count("is damaged") == 3
+    result = owner.run("timestamps", session)
+    assert (result["received"], result["pending"]) == (3, [])
+    assert sum(one["trusted"] for one in owner.run("verify", session)["timestamps"]) == 5
+    assert "is damaged" not in owner.errors
+    assert untrusted in [file.read_bytes() for file in owner.tokens(session)]
+    Path("root.pem").unlink()
+    assert owner.run("verify", session)["valid"]
+    assert ("timestamp_roots was not used" in owner.errors, "is damaged" in owner.errors) == (True, False)
+
+
+def test_newest_session_is_retried_whatever_the_age_of_its_marker(owner: Owner) -> None:
+    older, newer = (bytes.fromhex(owner.record()) for _ in range(2))
+    files = TimestampFiles(owner.home.timestamps)
+    files.mark_pending(newer)
+    files.mark_pending(older)
+    os.utime(files.path / "pending" / newer.hex(), (0, 0))
+    assert {job.session for job in pending_jobs(owner.home.records, files, 1)} == {newer}
 
 
 def test_bad_responses_are_refused_and_the_timestamps_are_requested_later(owner: Owner) -> None:

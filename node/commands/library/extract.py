@@ -88,6 +88,7 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
         "bytes": result.file.size,
         "sharp": result.tiles is not None,
         "tiles": result.file.has_tiles,
+        "ended_early": result.early_end,
     }
     if result.tiles is not None:
         fields |= report_tiles(result.tiles, console, is_gap=result.is_gap)
@@ -105,6 +106,8 @@ def _print_result(request: ExtractRequest, result: ExtractResult, out: str, cons
         console.say(f"Extracted session {result.session.hex()} to {out}, {written}.")
     if result.file.is_mp4 or request.stream is Stream.AUDIT:
         warn_if_misnamed(console, out, "an MP4 file" if result.file.is_mp4 else "JSON Lines text")
+    if result.early_end is not None and request.until_s is None:
+        console.warn(f"the recording ended early, so this file has only the part until then: {result.early_end}")
     for warning in result.warnings:
         console.warn(warning)
     if request.stream is Stream.VIDEO and not result.is_indexed and not request.raw and result.recorded_ms > LONG_MS:

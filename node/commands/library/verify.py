@@ -30,6 +30,7 @@ from node.sharing.policies.policy import describe_policy
 from pipeline.proofs.bundle import Verdict
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
+from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeVerdict
 from pipeline.proofs.timestamps import TimestampVerdict
 
 if TYPE_CHECKING:
@@ -106,6 +107,8 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
     else:
         _print_verdict(request, result, console)
         _print_packaging(request.name, packaging, console)
+    if checks.members:
+        console.say(f"The file that was checked in the archive: {' in '.join(map(repr, reversed(checks.members)))}")
     if checks.anchored.is_untrusted:
         console.say(f"The anchors are NOT VERIFIED: {checks.anchored.why}.")
     elif result.valid and not checks.is_met:
@@ -170,6 +173,8 @@ def _unmet(result: VerificationResult) -> str:
         case "chunks":
             where = "This bundle does not contain them" if result.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."
+        case _ if result.times.contradictions:
+            return "Required: independent times that agree with the recording. They contradict it."
         case "timestamped":
             return "Required: a timestamp of the manifest from a trusted authority. There is none."
         case level:
@@ -188,7 +193,11 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
     if not result.is_as_seen:
         console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
     failure = "the anchors are not verified" if checks.is_met else f"--require {checks.required} is not met"
-    for line in headline(request, is_trusted=checks.is_trusted, failure=None if checks.is_good else failure):
+    if not checks.is_good:
+        console.say(f"NOT ACCEPTED: {failure}.")
+    if checks.times.contradictions:
+        console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
+    for line in headline(request, is_trusted=checks.is_trusted, failure=None):
         console.say(line)
     _print_session(verdict, console)
     if verdict.policy is not None:
@@ -201,6 +210,7 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"  can be played {who}")
     _print_anchors(checks.anchored, console)
     _print_timestamps(checks.timestamps, console)
+    _print_times(checks.times, console)
     subject = "the session's anchors"
     for shown in checks.proven:
         console.say(f"  proven: {plain_statement(shown, subject)}")
@@ -265,6 +275,19 @@ def _print_timestamps(verdict: TimestampVerdict, console: Console) -> None:
         )
 
 
+def _print_times(times: TimeVerdict, console: Console) -> None:
+    for (source, subject, no_later_than), claimed in times.contradictions:
+        console.say(
+            f"  CONTRADICTION: {subject.name} is dated {format_time(claimed)}, but its {source} shows that it existed "
+            f"by {format_time(no_later_than)} (clock tolerance: {CLOCK_TOLERANCE_S // 60} minutes)"
+        )
+    if times.unconfirmed_until is not None:
+        console.say(
+            f"  late     the earliest independent time is {format_time(times.unconfirmed_until)}: "
+            "only the recorder's clock says that the recording began earlier"
+        )
+
+
 def _where(at: "AnchoredAt") -> str:
     return f"slot {at.slot} ({format_time(at.time_s * 1000)}), block {at.block.hex()[:12]}"
 
@@ -278,6 +301,8 @@ def define_verify(parser: CommandParser) -> None:
         "that key from `lucid-node keys show`. A different signer is reported, but the command still exits with 0 "
         "unless you add `--require signer`.",
         "With `--network`, the anchors on the chain are checked too, still offline.",
+        f"A recording that is dated more than {CLOCK_TOLERANCE_S // 60} minutes after its own timestamp or anchor is "
+        "reported, and fails `--require timestamped`, `witnessed` and `final`.",
         "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
         "`--checkpoint` as well, and the command exits with 1 without them.",
         "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. Only the bundle is checked, not the "
@@ -324,7 +349,7 @@ def define_verify(parser: CommandParser) -> None:
         "--timestamp-root",
         metavar="FILE",
         action="append",
-        help="also trust timestamps under the root certificates in this PEM file; can be repeated",
+        help="also trust timestamps under the root certificates in this PEM or DER file; can be repeated",
     )
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"

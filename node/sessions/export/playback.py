@@ -36,6 +36,8 @@ class Recording:
     read: Callable[[Chunk], bytes | memoryview]
     secret: bytes = field(repr=False)
     repair: Repair | None = field(default=None, repr=False, compare=False)
+    early_end: str | None = None
+    """The signed reason why the recording was cut short, if it was."""
     _held: dict[Chunk, bytes] = field(default_factory=dict, repr=False, compare=False)
     _opening: Lock = field(default_factory=Lock, repr=False, compare=False)
 

@@ -2,14 +2,16 @@
 
 import os
 import threading
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
+from node.exits import CommandError
 from node.network_spec.membership import terms_in
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
@@ -25,10 +27,21 @@ from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Chunk
 from pipeline.proofs.packaging import Unpacked
-from pipeline.proofs.timestamps import SignedRecords, TimestampVerdict, verify_timestamps
+from pipeline.proofs.times import TimeBound, TimeVerdict, compare_times
+from pipeline.proofs.timestamps import (
+    MANIFEST,
+    OPENING,
+    RecordKind,
+    SignedRecords,
+    Subject,
+    TimestampVerdict,
+    verify_timestamps,
+)
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 
 WORKERS: Final = 2
+_QUEUED: Final = 1024
+"""How many chunks are handed to the threads at once. A waiting task is far larger than its chunk's record."""
 READ_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
 
 Progress = Callable[[int, int], None]
@@ -48,6 +61,9 @@ class VerificationResult:
     timestamps: TimestampVerdict = field(default_factory=TimestampVerdict)
     warnings: tuple[str, ...] = ()
     """Problems in the data directory that do not affect the verdict."""
+    times: TimeVerdict = field(default_factory=TimeVerdict)
+    members: tuple[str, ...] = ()
+    """The path of the file that was checked in each archive around the bundle, from the outside."""
 
     @property
     def is_met(self) -> bool:
@@ -59,6 +75,8 @@ class VerificationResult:
                 return self.is_trusted
             case "chunks":
                 return self.verdict.with_chunks
+            case _ if self.times.contradictions:
+                return False
             case "timestamped":
                 return self.timestamps.covers_manifest
             case level:
@@ -112,6 +130,8 @@ class VerificationResult:
             "playable": verdict.handover is not None,
             **self.anchored.to_json(),
             "timestamps": [stamp.to_json() for stamp in self.timestamps.checked],
+            "times": self.times.to_json(),
+            "members": self.members,
             "proven": self.proven,
             "not_proven": self.not_proven,
             "required": self.required,
@@ -134,8 +154,9 @@ def verify_session_or_bundle(
     """Verify a closed local session, the bytes of a bundle, or the result of unpacking one.
 
     The anchors are verified against `network` (default: the joined network), from its genesis, the `checkpoint` file or
-    the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM
-    files with roots to trust besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
+    the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are
+    files with roots to trust besides the pinned ones and, for a local session, those in record.timestamp_roots.
+    Raises UnavailableError, CheckFailedError, UsageError.
     """
     roots = load_roots(timestamp_roots)
     if isinstance(of, memoryview | Unpacked):
@@ -147,6 +168,11 @@ def verify_session_or_bundle(
         missing, warnings = "the bundle contains no anchors", list[str]()
     else:
         verdict, missing, warnings = _verify_session(of, local, progress)
+        if verdict.timestamps is not None:
+            try:
+                roots += local.timestamps.own_roots()
+            except CommandError as error:
+                warnings.append(f"record.timestamp_roots was not used: {error}")
     if network is None and verdict.valid and verdict.anchors is not None:
         network = terms_in(local.network_file)
     level = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
@@ -160,13 +186,29 @@ def verify_session_or_bundle(
         except MalformedError as error:
             verdict = replace(verdict, faults=(Fault("timestamps", f"a timestamp was changed or is damaged: {error}"),))
     is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
-    return VerificationResult(verdict, level, is_trusted, require, timestamps, tuple(warnings))
+    times = compare_times(verdict, [*_time_bounds(timestamps, level, network)])
+    members = of.members if isinstance(of, Unpacked) else ()
+    return VerificationResult(verdict, level, is_trusted, require, timestamps, tuple(warnings), times, members)
+
+
+def _time_bounds(timestamps: TimestampVerdict, level: AnchorLevel, network: NetworkTerms | None) -> Iterator[TimeBound]:
+    for stamp in timestamps.trusted:
+        yield TimeBound("timestamp", stamp.subject, 1000 * stamp.latest_s)
+    if (chain := level.verdict) is not None and network is not None:
+        heads = [(Subject(RecordKind.HEAD, number), block) for number, block in chain.heads.items()]
+        closed = [] if chain.closed is None else [(MANIFEST, chain.closed)]
+        for subject, block in [(OPENING, chain.opened), *heads, *closed]:
+            yield TimeBound("anchor", subject, 1000 * (block.time_s + network.genesis.timing.slot_s))
 
 
 def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
     """Check chunks in several threads, and return the results in order."""
+    results = list[Fault | None]()
+    remaining = iter(chunks)
     with ThreadPoolExecutor(WORKERS) as pool:
-        return list(pool.map(check, chunks))
+        while batch := list(islice(remaining, _QUEUED)):
+            results += pool.map(check, batch)
+    return results
 
 
 def _verify_session(session: SessionId, local: LocalSessions, progress: Progress) -> tuple[Verdict, str, list[str]]:

@@ -38,7 +38,7 @@ from node.home.data_directory import sound_server
 from node.wallet.vault import Secrets
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.pauses import PauseController
-from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant
+from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant, public_reason
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
@@ -502,7 +502,7 @@ class Recorder:
             try:
                 await self._breaks.source(watch, self._on_trail_entry)(send)
             except* NoDisplayError as errors:
-                await emit(line("end", self.now(), reason=str(cause(errors))))
+                await emit(line("end", self.now(), reason=public_reason(cause(errors))))
             await self._wait_for_last_event()
             lines.close()
         await emit(line("end", self.now()))

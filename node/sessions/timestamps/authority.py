@@ -34,9 +34,11 @@ def request_token(url: str, record: bytes, socks: Endpoint | None, roots_file: s
         raise UnavailableError(str(error)) from error
     except MalformedError as error:
         raise UnavailableError(f"its response is invalid ({error})") from error
-    if trusted_root(token, record, roots, nonce) is None:
+    if token.nonce != nonce:
+        raise UnavailableError("its response does not answer this request")
+    if trusted_root(token, roots) is None:
         raise UnavailableError(
-            "its response does not answer this request under a trusted root certificate: "
-            "if you chose this authority, name its root in record.timestamp_roots"
+            "its certificate does not lead to a trusted root for timestamping: if you chose this authority, put its "
+            "root and intermediate certificates in the file that record.timestamp_roots names"
         )
     return response.body

@@ -25,12 +25,12 @@ PROGRESS_S: Final = 0.5
 @asynccontextmanager
 async def open_stamper(home: Home, tor: CommandTor) -> AsyncIterator[Stamper]:
     """Run a Stamper for a recording, with the earlier sessions' missing timestamps queued."""
-    stamper = _new_stamper(home, tor)
+    stamper = _new_stamper(home, tor, is_for_recording=True)
     files = TimestampFiles(home.timestamps)
     is_remote = bool(home.config().store_at)
     # The records are read now, because this process cannot read a local store while its recorder writes to it.
     with suppress(CommandError, OSError), trio.move_on_after(1):
-        read = partial(pending_jobs, home.records, files, files.pending()[:RETRIED_SESSIONS_MAX])
+        read = partial(pending_jobs, home.records, files, RETRIED_SESSIONS_MAX)
         for job in await trio.to_thread.run_sync(read, abandon_on_cancel=is_remote):
             stamper.add(job)
     async with bare_nursery() as nursery:
@@ -61,7 +61,7 @@ async def request_timestamps(
     with explain_os_errors(f"{files.path} cannot be written"):
         if session is not None:
             files.mark_pending(session)
-        jobs = await trio.to_thread.run_sync(pending_jobs, home.records, files, files.pending())
+        jobs = await trio.to_thread.run_sync(pending_jobs, home.records, files)
     async with open_command_tor(home, config) as tor, bare_nursery() as nursery:
         stamper = _new_stamper(home, tor)
         for job in jobs:
@@ -75,7 +75,8 @@ async def request_timestamps(
     return stamper.result()
 
 
-def _new_stamper(home: Home, tor: CommandTor) -> Stamper:
+def _new_stamper(home: Home, tor: CommandTor, *, is_for_recording: bool = False) -> Stamper:
     config = home.config()
     client = AuthorityClient(tor.exit_socks, config.timestamp_roots)
-    return Stamper(TimestampFiles(home.timestamps), config.timestamp_authorities.split(), client)
+    files = TimestampFiles(home.timestamps, lambda: config)
+    return Stamper(files, config.timestamp_authorities.split(), client, is_for_recording=is_for_recording)

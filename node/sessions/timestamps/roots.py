@@ -14,7 +14,7 @@ FILE_BYTES_MAX: Final = 1_000_000
 
 
 def load_roots(files: Sequence[str]) -> "list[Certificate]":
-    """Return the certificates in PEM files. Raises UsageError, UnavailableError."""
+    """Return the certificates in PEM or DER files. Raises UsageError, UnavailableError."""
     roots: list[Certificate] = []
     for file in files:
         from pipeline.proofs.rfc3161 import read_roots

@@ -4,6 +4,7 @@ recorder ──→ StampingLedger ──→ the real ledger
 └─ Stamper.add ──→ one task for each authority ──→ TimestampFiles
 """
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from urllib.parse import urlsplit
 
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import pack, unpack
 from node.exits import reason
@@ -20,7 +22,7 @@ from node.net.endpoints import Endpoint
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.timestamps.files import TimestampFiles
-from pipeline.proofs.manifest import Chunk, GapNote, Head, Signed
+from pipeline.proofs.manifest import Chunk, GapNote, Head, Signed, open_opening
 from pipeline.proofs.timestamps import MANIFEST, OPENING, RecordKind, Subject
 from pipeline.session import HEAD_SECONDS
 from pipeline.stores import Ledger
@@ -28,6 +30,8 @@ from pipeline.stores import Ledger
 HEAD_INTERVAL_S: Final = 600
 RETRY_S: Final = 60
 REQUEST_TIMEOUT_S: Final = 60
+PAUSES_S: Final = {"timestamp.sectigo.com": 15}
+"""The time that an authority asks scripts to leave between requests, by its host."""
 
 
 class StampJob(NamedTuple):
@@ -36,6 +40,8 @@ class StampJob(NamedTuple):
     session: SessionId
     subject: Subject
     record: bytes
+    is_backlog: bool = False
+    """Whether the record was read from the store, and not passed on by a recorder."""
 
 
 Request = Callable[[str, bytes], Awaitable[bytes]]
@@ -78,12 +84,18 @@ class StampingResult:
 class Stamper:
     """A queue of records for each authority, and the tasks that work through them."""
 
-    def __init__(self, files: TimestampFiles, urls: Sequence[str], request: Request) -> None:
+    def __init__(
+        self, files: TimestampFiles, urls: Sequence[str], request: Request, *, is_for_recording: bool = False
+    ) -> None:
         self._files = files
         self._request = request
         self._queues = {url: list[StampJob]() for url in urls}
         self._wake = {url: trio.Event() for url in urls}
         self._is_closing = False
+        self._is_for_recording = is_for_recording
+        self._has_begun = False
+        self._closed_sessions = set[SessionId]()
+        self._not_before = dict.fromkeys(urls, -math.inf)
         self.finished = trio.Event()
         """Set when `run` has returned."""
         self.received = 0
@@ -97,6 +109,9 @@ class Stamper:
 
     def add(self, job: StampJob) -> None:
         """Queue a record ahead of the older ones. It replaces a waiting head of its session, which it covers."""
+        self._has_begun |= not job.is_backlog
+        if job.subject == MANIFEST:
+            self._closed_sessions.add(job.session)
         for url, queue in self._queues.items():
             queue[:] = [job, *(old for old in queue if not _is_replaced(old, job))]
             self._wake[url].set()
@@ -128,53 +143,88 @@ class Stamper:
         self.finished.set()
 
     async def _serve(self, url: str) -> None:
-        queue = self._queues[url]
         while True:
             self._wake[url] = trio.Event()
             is_last = self._is_closing
             try:
-                while queue:
-                    job = queue[0]
-                    await self._stamp(url, job)
-                    with suppress(ValueError):  # a newer record may have replaced it
-                        queue.remove(job)
-                    self.failures.pop(url, None)
+                await self._drain(url)
             except Exception as error:
                 self.failures[url] = reason(error) if isinstance(error, OSError) and error.errno else str(error)
             if is_last:
                 return
-            with trio.move_on_after(RETRY_S):
-                await self._wake[url].wait()
+            if not self._is_closing:
+                with trio.move_on_after(RETRY_S):
+                    await self._wake[url].wait()
 
-    async def _stamp(self, url: str, job: StampJob) -> None:
-        if not self._files.has(job.session, job.subject, url):
+    async def _drain(self, url: str) -> None:
+        queue = self._queues[url]
+        pause_s = PAUSES_S.get(urlsplit(url).hostname or "", 0)
+        while queue:
+            job = queue[0]
+            if await trio.to_thread.run_sync(self._is_needed, url, job):
+                if pause_s and job.is_backlog and self._is_for_recording and (self._is_closing or not self._has_begun):
+                    # Earlier sessions must hold up neither the opening's timestamp nor the end of the command.
+                    self.failures[url] = f"it takes one request every {pause_s} s, and earlier sessions are waiting"
+                    return
+                if trio.current_time() < self._not_before[url]:
+                    with trio.move_on_at(self._not_before[url]):
+                        await self._wake[url].wait()
+                    self._wake[url] = trio.Event()
+                    continue  # a newer record may be first by now
+                await self._stamp(url, job, pause_s)
+            with suppress(ValueError):  # a newer record may have replaced it
+                queue.remove(job)
+            self.failures.pop(url, None)
+            self._clear_if_complete(job.session)
+
+    def _is_needed(self, url: str, job: StampJob) -> bool:
+        if job.is_backlog:
+            if not self._files.is_pending(job.session):
+                return False  # it has been deleted, or another process has completed it
+            if job.subject.kind is RecordKind.HEAD and not self._files.file(job.session, job.subject, url).exists():
+                return False
+        return not self._files.has(job.session, job.subject, url, job.record)
+
+    async def _stamp(self, url: str, job: StampJob, pause_s: int) -> None:
+        try:
             response = await self._request(url, job.record)
-            await trio.to_thread.run_sync(self._files.add, job.session, job.subject, url, response)
-            self.received += 1
-        if all(self._files.has(job.session, end, other) for end in (OPENING, MANIFEST) for other in self._queues):
-            self._files.clear_pending(job.session)
+        finally:
+            self._not_before[url] = trio.current_time() + pause_s
+        await trio.to_thread.run_sync(self._files.add, job.session, job.subject, url, job.record, response)
+        self.received += 1
+
+    def _clear_if_complete(self, session: SessionId) -> None:
+        is_waiting = any(job.session == session for queue in self._queues.values() for job in queue)
+        if session in self._closed_sessions and not is_waiting:
+            self._files.clear_pending(session)
 
 
 def _is_replaced(old: StampJob, new: StampJob) -> bool:
-    return old.session == new.session and old.subject.kind is RecordKind.HEAD
+    return old.session == new.session and old.subject.kind is RecordKind.HEAD and not old.is_backlog
 
 
-def pending_jobs(records: RecordPaths, files: TimestampFiles, sessions: Sequence[SessionId]) -> list[StampJob]:
-    """Return the openings and manifests of sessions, to be added in this order. Blocks; raises CommandError, OSError.
+def pending_jobs(records: RecordPaths, files: TimestampFiles, most: int | None = None) -> list[StampJob]:
+    """Return the records of the newest pending sessions, to be added in this order. Raises CommandError, OSError.
 
-    A missed head is not among them: a late timestamp of it would prove nothing that the manifest's does not.
+    A head is requested only to replace a damaged token: its late timestamp proves no more than the manifest's. Blocks.
     """
     jobs = list[StampJob]()
-    if not sessions:
+    if not (sessions := files.pending()):
         return jobs
     with open_for_reading(records) as reader:
-        for session in reversed(sessions):
+        starts = dict[SessionId, int]()
+        for session in sessions:
             if reader.get(DELETIONS, (session,)) is not None:
                 files.remove(session)
-                continue
-            for subject, table in ((OPENING, "sessions"), (MANIFEST, "manifests")):
-                if (record := reader.get(table, (session,))) is not None:
-                    jobs.append(StampJob(session, subject, record))
+            elif (opening := reader.get("sessions", (session,))) is not None:
+                with suppress(MalformedError):  # a damaged session stays pending, and must not stop a recording
+                    starts[session] = open_opening(unpack(Signed, opening)).started
+        newest = sorted(starts, key=starts.__getitem__, reverse=True)[:most]
+        for session in reversed(newest):
+            rows = {head: reader.get("heads", (session, head.number)) for head in files.stamped_heads(session)}
+            rows[OPENING] = reader.get("sessions", (session,))
+            rows[MANIFEST] = reader.get("manifests", (session,))
+            jobs += [StampJob(session, subject, row, is_backlog=True) for subject, row in rows.items() if row]
     return jobs
 
 

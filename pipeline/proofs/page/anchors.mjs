@@ -1,9 +1,9 @@
 // Implements "Anchors" in docs/formats.md: verifies a session's anchors on a network's chain, trusting only its genesis or
 // the voter sets that the reader supplies.
 import { assumptions, fewestLiars, isSafeChange, liarsNeeded, quorumSize, RULES_1 } from "./assumptions.mjs"
-import { compareBytes, decode, encode, hex, join, MalformedError, same } from "./cbor.mjs"
+import { compareBytes, encode, hex, join, MalformedError, same } from "./cbor.mjs"
 import { eventsOf, headerOf } from "./ethereum.mjs"
-import { pack, read } from "./records.mjs"
+import { decodeRecord, pack, read } from "./records.mjs"
 import { digest, signedBy } from "./signing.mjs"
 
 const SMALL = 7
@@ -182,7 +182,7 @@ export async function anchored(verdict, networkSpec, progress, trusted) {
 
 async function verifyAnchors(verdict, networkSpec, progress, trusted) {
   if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("the evidence is too long")
-  const value = decode(verdict.anchors)
+  const value = decodeRecord("AnchorEvidence", verdict.anchors)
   const { anchors, chain: whole } = read("AnchorEvidence", value)
   const { network, founders, rules } = networkSpec
   const voters = join(...[...founders].sort(compareBytes).flatMap((node) => [node, node])) // founders vote with their identity keys

@@ -3,6 +3,7 @@ import { MalformedError, same } from "./cbor.mjs"
 
 export const BLOCK = 512
 export const VERSION_NAME = "lucid-bundle"
+export const VERSION_READ = 200
 export const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
 export const OPTIONAL_FILES = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
 export const STREAMS = ["video", "audit", "sound"]

@@ -1,12 +1,13 @@
 // Implements "Verify a bundle" in docs/formats.md. The messages must equal those of pipeline/proofs/bundle.py.
 import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
-import { bytesOf, entries, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME } from "./archive.mjs"
+import { bytesOf, entries, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
 import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests.mjs"
 import { describePolicy } from "./policy.mjs"
-import { read, unpack } from "./records.mjs"
+import { unpack, unpackArray } from "./records.mjs"
 import { digest, hasher, leafOf, proofsOf, rootOf, signedBy } from "./signing.mjs"
+import { compareTimes, NO_TIMES } from "./times.mjs"
 import { timestampConclusions, verifyTimestamps } from "./timestamps.mjs"
 
 const LAST = 1
@@ -15,6 +16,7 @@ const [EPHEMERAL, IDENTITY] = [0, 1]
 export const HEADER_BYTES = 116
 const [OVERHEAD, PLAIN_BYTES_MAX] = [132, 64_000_000]
 const RECORD_BYTES_MAX = 2 ** 29
+const HEAD_FAULTS_MAX = 1000
 const PIECE = 2 ** 22
 const SEGMENT = 16_384
 
@@ -73,7 +75,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
     findings.add("bundle", `${name} is too large for this page: use lucid-node verify`)
     return new Uint8Array()
   }
-  const version = await readRecord(VERSION_NAME)
+  const version = (await readRecord(VERSION_NAME)).subarray(0, VERSION_READ)
   const added = optionalFiles(version)
   if (added === null) {
     const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
@@ -107,6 +109,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
       verdict.faults.push({ part: "timestamps", reason: `a timestamp was changed or is damaged: ${error.message}`, chunk: null })
     }
   }
+  if (!verdict.faults.length) verdict.times = compareTimes(verdict, networkSpec)
   return { ...verdict, ...conclusions(verdict) }
 }
 
@@ -121,7 +124,7 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
   const signed = findings.parsed("opening", () => unpack("Signed", openingBytes))
   const opening = signed && findings.parsed("opening", () => unpack("Opening", signed.body))
   const listing = findings.parsed("listing", () => unpack("Listing", listingBytes))
-  const heads = findings.parsed("heads", () => headsOf(decode(headBytes)))
+  const heads = findings.parsed("heads", () => unpackArray("Signed", headBytes, "heads.cbor"))
   const closing = findings.parsed("manifest", () => unpack("Signed", manifestBytes))
   const manifest = closing && findings.parsed("manifest", () => unpack("Manifest", closing.body))
   const chunks = listing?.chunks ?? []
@@ -139,7 +142,8 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
     if (listing && heads) await checkHeads(findings, verdict, leaves, progress)
     if (!same(rendered, new TextEncoder().encode(render(signed.body, closing.body))))
       findings.add("manifest.json", "manifest.json does not match the signed manifest")
-    if (listing && (!same(proofBytes, encode(proofsOf(leaves))) || chunks.length !== manifest.chunk_count))
+    const shortest = 32 * chunks.length * (31 - Math.clz32(chunks.length))
+    if (listing && (chunks.length !== manifest.chunk_count || proofBytes.length < shortest || !same(proofBytes, encode(proofsOf(leaves)))))
       findings.add("proofs", "the inclusion proofs do not match the listed chunks")
   }
   if (find) {
@@ -148,11 +152,6 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
     verdict.bytes = total
   }
   return { ...verdict, faults: findings.faults }
-}
-
-function headsOf(value) {
-  if (!Array.isArray(value)) throw new MalformedError("the heads are not an array")
-  return value.map((item) => read("Signed", item))
 }
 
 function checkOpening(findings, signed, opening) {
@@ -222,6 +221,7 @@ async function checkHeads(findings, { opening, manifest, chunks, heads, openingN
   let [previous, at] = [openingName, opening.started]
   if (heads.length !== manifest.heads) findings.add("heads", `there are ${heads.length} heads, but the signed manifest states ${manifest.heads}`)
   for (const [number, signed] of heads.entries()) {
+    if (findings.faults.length >= HEAD_FAULTS_MAX) return findings.add("heads", `there are too many faults: the heads from ${number} on were not checked`)
     const part = `head ${number}`
     const head = findings.parsed(part, () => unpack("Head", signed.body))
     if (head === null) return
@@ -229,12 +229,13 @@ async function checkHeads(findings, { opening, manifest, chunks, heads, openingN
       findings.add(part, `the signature of head ${number} does not match the session's key`)
     if (head.number !== number || !same(head.previous, previous) || !same(head.session, opening.session) || head.at < at)
       findings.add(part, `head ${number} does not follow from the previous record`)
+    let isInOrder = true
     for (const named of head.leaves) {
       const chunk = byLeaf.get(hex(named))
-      if (!chunk || chunk.index !== (headed[chunk.stream] ?? 0))
-        findings.add(part, `head ${number} refers to a chunk that is missing from the listing or out of order`)
+      if (!chunk || chunk.index !== (headed[chunk.stream] ?? 0)) isInOrder = false
       else headed[chunk.stream] = chunk.index + 1
     }
+    if (!isInOrder) findings.add(part, `head ${number} refers to a chunk that is missing from the listing or out of order`)
     for (const tail of head.tails) {
       const [name, held] = [nameOf(tail), plain.get(nameOf(tail)) ?? 0]
       if (held < tail.size) findings.add(part, `head ${number} attests ${tail.size} bytes of ${name}, which has only ${held}`, name)
@@ -364,7 +365,7 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
 }
 
 /** Converts a verdict to the fields that `lucid-node verify --json` prints. */
-export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, timestamps = [], anchored: { level, why, chain }, proven, notProven }) {
+export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, timestamps = [], times = NO_TIMES, members = [], anchored: { level, why, chain }, proven, notProven }) {
   return {
     valid: !faults.length,
     session: opening ? hex(opening.session) : null,
@@ -395,6 +396,8 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     heads_anchored: chain ? Object.fromEntries(chain.heads) : null,
     longest_stretch_s: chain?.stretch ?? null,
     timestamps,
+    times,
+    members,
     proven,
     not_proven: notProven,
   }

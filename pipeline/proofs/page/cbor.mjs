@@ -2,7 +2,7 @@
 
 export class MalformedError extends Error {}
 
-const DEPTH_MAX = 16
+export const DEPTH_MAX = 16
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 
 export const same = (a, b) => a.length === b.length && a.every((byte, at) => byte === b[at])
@@ -66,7 +66,7 @@ export function decode(data) {
   return value
 }
 
-class Reader {
+export class Reader {
   constructor(data) {
     this.data = data
     this.at = 0
@@ -96,6 +96,20 @@ class Reader {
         if (first === 0xf6) return null
         throw new MalformedError("floats and other simple values are not part of the encoding")
     }
+  }
+
+  /** Reads a value, but leaves an array or a map empty. Returns it and the number of items or entries that follow. */
+  shallow(depth) {
+    const major = this.data[this.at] >> 5
+    if (major !== 4 && major !== 5) return [this.value(depth), 0]
+    return [major === 4 ? [] : new Map(), this.argument()]
+  }
+
+  /** Skips these bytes if they come next, and returns whether they did. */
+  skip(bytes) {
+    const isNext = bytes.every((byte, at) => byte === this.data[this.at + at])
+    if (isNext) this.at += bytes.length
+    return isNext
   }
 
   argument() {

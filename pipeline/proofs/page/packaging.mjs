@@ -1,38 +1,48 @@
 // Unpacks a bundle from a ZIP file, gzip, another tar archive or a proof page. The rules, limits and messages are
 // those of pipeline/proofs/packaging.py.
-import { BlobReader, WARNING_MISMATCHED_CENTRAL_DIRECTORY_OFFSET, ZipReader } from "@zip.js/zip.js/lib/zip-core.js"
-import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME } from "./archive.mjs"
-import { same } from "./cbor.mjs"
+import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME, VERSION_READ } from "./archive.mjs"
+import { bigEndian, same } from "./cbor.mjs"
 import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
+import { zipMembers } from "./zip_directory.mjs"
 
 const LAYERS_MAX = 4
 const GROWTH_MAX = 2
 const SLACK_BYTES = 64_000_000
+const RECORD_GROWTH_MAX = 100
 const PAGE_BYTES = 100_000_000
 const PIECE = 2 ** 22
 // Deflate expands a thousandfold, and a decompressor queues all that one input yields.
 const COMPRESSED_PIECE = 2 ** 16
-const [STORED, DEFLATED] = [0, 8]
+const ARCHIVE_NAME = /\.(tar|tgz|gz|zip)$/
+const DOCUMENT_NAME = /\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)$/
+const GZIP_HEADER = Uint8Array.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255)
+const CRC_TABLE = Int32Array.from({ length: 256 }, (_, value) => {
+  for (let bit = 0; bit < 8; bit++) value = (value >>> 1) ^ (value & 1 ? 0xedb88320 : 0)
+  return value
+})
 const MAGIC = { "\x1f\x8b\x08": "gzip", "PK\x03\x04": "zip", "\xfd7zXZ\0": "xz", BZh: "bzip2", "\x28\xb5\x2f\xfd": "zstd", "7z\xbc\xaf": "7-Zip", "Rar!": "RAR" }
 
 /**
- * Removes the packaging of a file (a Blob). Returns the unverified bundle as `data`, the `layers` that were removed, and
- * a PackagingError as `failure` if there is no single bundle. `pause` is awaited now and then.
+ * Removes the packaging of a file (a Blob). Returns the unverified bundle as `data`, the `layers` that were removed, the
+ * `members` that were taken from archives, and a PackagingError as `failure` if there is no single bundle.
+ * `pause` is awaited now and then.
  */
 export async function unpackBundle(file, pause = async () => {}) {
-  const layers = []
-  const most = SLACK_BYTES + GROWTH_MAX * file.size
+  const [layers, members] = [[], []]
+  const most = Math.min(SLACK_BYTES, RECORD_GROWTH_MAX * file.size) + GROWTH_MAX * file.size
   let data = file
   try {
-    for (let kind, inner; (kind = await kindOf(data)) && (inner = await unwrap(kind, data, most, pause)); data = inner) {
+    for (let kind, inner; (kind = await kindOf(data)) && (inner = await unwrap(kind, data, most, pause)); ) {
       if (layers.length === LAYERS_MAX) throw new PackagingError("nested", LAYERS_MAX)
       layers.push(kind)
+      if (inner.data) members.push(inner.name)
+      data = inner.data ?? inner
     }
   } catch (failure) {
     if (!(failure instanceof PackagingError)) throw failure
     return { data: new Blob(), layers, failure }
   }
-  return { data, layers, failure: null }
+  return { data, layers, members, failure: null }
 }
 
 /** Returns the kind of container that a Blob is, or null. */
@@ -72,7 +82,7 @@ async function fromTar(data) {
     if (error instanceof PackagingError && isOriginal) return null // the verifier reports where it is damaged
     throw error
   }
-  if (isOriginal && optionalFiles(await bytesOf(listed[0].data)) === null) return null
+  if (isOriginal && optionalFiles(await bytesOf(listed[0].data.slice(0, VERSION_READ))) === null) return null
   const files = byName(listed)
   const extracted = bundleFiles(files)
   if (!extracted) return onlyBundle(files)
@@ -85,14 +95,18 @@ async function startsAsBundle(data) {
   return /^[0-7]{11}$/.test(size) && same(block, header(new TextEncoder().encode(VERSION_NAME), parseInt(size, 8)))
 }
 
+async function isCandidate(name, data) {
+  const kind = await kindOf(data)
+  if (kind === "zip") return !DOCUMENT_NAME.test(name)
+  if ((kind && kind !== "page") || ARCHIVE_NAME.test(name)) return true
+  const start = lettersOf(await bytesOf(data.slice(0, BLOCK)))
+  if (start.startsWith("ustar\0", 257) || start.startsWith(`${VERSION_NAME}\0`)) return true
+  return (kind === "page" || /\.html?$/.test(name)) && Boolean((await embedded(data))?.text)
+}
+
 async function onlyBundle(files) {
-  const [bundles, archives] = [[], []]
-  for (const data of files.values()) {
-    const kind = await kindOf(data)
-    if ((await startsAsBundle(data)) || (kind === "page" && (await embedded(data)).text)) bundles.push(data)
-    else if (kind && kind !== "page") archives.push(data)
-  }
-  const found = bundles.length ? bundles : archives
+  const found = []
+  for (const [name, data] of files) if (await isCandidate(name.toLowerCase(), data)) found.push({ name, data })
   if (found.length !== 1) throw new PackagingError(found.length ? "several" : "none")
   return found[0]
 }
@@ -142,27 +156,47 @@ async function collect(most, pause, fill) {
   return new Blob([...blobs, ...pending])
 }
 
-function gunzip(data, most, pause) {
+const littleEndian = (value) => bigEndian(value, 4).reverse()
+
+async function gunzip(data, most, pause) {
   let at = 0
   const pull = async (controller) => {
     if (at >= data.size) return controller.close()
     controller.enqueue(await bytesOf(data.slice(at, at + COMPRESSED_PIECE)))
     at += COMPRESSED_PIECE
   }
-  return collect(most, pause, (sink) => new ReadableStream({ pull }).pipeThrough(new DecompressionStream("gzip")).pipeTo(sink))
+  const content = await collect(most, pause, (sink) => new ReadableStream({ pull }).pipeThrough(new DecompressionStream("gzip")).pipeTo(sink))
+  // Some decompressors accept data after the end of the stream.
+  if (!same(await bytesOf(data.slice(-4)), littleEndian(content.size))) throw new RangeError("trailing data")
+  return content
+}
+
+async function crcOf(data, pause) {
+  let crc = -1
+  for (let at = 0; at < data.size; at += PIECE) {
+    if (at) await pause()
+    const bytes = await bytesOf(data.slice(at, at + PIECE))
+    for (let index = 0; index < bytes.length; index++) crc = CRC_TABLE[(crc ^ bytes[index]) & 255] ^ (crc >>> 8)
+  }
+  return ~crc >>> 0
+}
+
+async function zipContent(data, { start, stop, isDeflated, crc, size }, pause) {
+  const damaged = () => new PackagingError("damaged", "ZIP file")
+  let content = data.slice(start, stop)
+  if (isDeflated) {
+    // In a gzip frame, the decompressor checks the CRC, and that the stream ends where the member does.
+    const framed = new Blob([GZIP_HEADER, content, littleEndian(crc), littleEndian(size)])
+    content = await gunzip(framed, size, pause).catch((error) => Promise.reject(error instanceof PackagingError ? damaged() : error))
+  } else if ((await crcOf(content, pause)) !== crc) throw damaged()
+  if (content.size !== size) throw damaged()
+  return content
 }
 
 async function zipFiles(data, most, pause) {
-  const options = { useWebWorkers: false, checkCrc32: true, checkLocalFilename: true, filenameValidation: "tolerant" }
-  const reader = new ZipReader(new BlobReader(data), options)
-  const members = (await reader.getEntries()).filter(({ filename }) => !/[/\\]$/.test(filename))
-  // zip.js would guess where the directory is, but `verify` does not.
-  const isMisplaced = reader.warnings.some(({ reason }) => reason === WARNING_MISMATCHED_CENTRAL_DIRECTORY_OFFSET)
-  if (isMisplaced || reader.directoryOffset + reader.directoryLength > data.size) throw new PackagingError("damaged", "ZIP file")
-  if (members.some(({ encrypted }) => encrypted)) throw new PackagingError("password")
-  if (members.some(({ compressionMethod }) => ![STORED, DEFLATED].includes(compressionMethod))) throw new PackagingError("damaged", "ZIP file")
-  if (members.reduce((sum, member) => sum + member.uncompressedSize, 0) > most) throw new PackagingError("tooLarge")
+  const members = await zipMembers(data)
+  if (members.reduce((sum, { size }) => sum + size, 0) > most) throw new PackagingError("tooLarge")
   const files = []
-  for (const member of members) files.push({ name: member.filename, data: await collect(member.uncompressedSize, pause, (sink) => member.getData(sink)) })
+  for (const member of members) files.push({ name: member.name, data: await zipContent(data, member, pause) })
   return files
 }

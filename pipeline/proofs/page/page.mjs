@@ -8,7 +8,7 @@ import { FILE_BYTES_MAX, isNetworkFile, isVoterList, readNetwork, readVoterList 
 import { decodeEmbedded, kindOf, unpackBundle } from "./packaging.mjs"
 import { unpack } from "./records.mjs"
 import { bundleReport, visitReport } from "./report.mjs"
-import { readRoots } from "./rfc3161.mjs"
+import { readRootFile } from "./rfc3161.mjs"
 import { verify } from "./signing.mjs"
 import { LANGUAGE, label, PACKAGING_REASONS } from "./texts.mjs"
 import { isVisitFile, verifyVisit } from "./visit.mjs"
@@ -17,14 +17,16 @@ import { isPlayable, offerToWatch, stopWatching } from "./watching.mjs"
 const KEY = /^[0-9a-f]{64}$/
 
 /** Verifies the result of `unpackBundle`. The other arguments are those of `verifyBundle`. */
-const verifyUnpacked = ({ data, failure }, ...rest) =>
-  failure ? unreadVerdict([{ part: "packaging", reason: PACKAGING_REASONS[failure.problem](failure.detail), chunk: null }]) : verifyBundle(data, ...rest)
+async function verifyUnpacked({ data, failure, members }, ...rest) {
+  if (failure) return unreadVerdict([{ part: "packaging", reason: PACKAGING_REASONS[failure.problem](failure.detail), chunk: null }])
+  return { ...(await verifyBundle(data, ...rest)), members }
+}
 
 /** The interface for scripts, such as those run by Node.js. */
 globalThis.lucid = {
-  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a PEM file's bytes, `voters` those of a list of voter sets. */
-  verify: async (bundle, network = null, roots = undefined, voters = undefined) =>
-    verdictToJson(await verifyUnpacked(await unpackBundle(bundle), network?.length ? readNetwork(network) : null, undefined, readRoots(new TextDecoder().decode(roots)), voters && (await readVoterList(new Blob([voters]))))),
+  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a certificate file's bytes, `voters` those of a list of voter sets. */
+  verify: async (bundle, network = null, roots = new Uint8Array(), voters = undefined) =>
+    verdictToJson(await verifyUnpacked(await unpackBundle(bundle), network?.length ? readNetwork(network) : null, undefined, readRootFile(roots), voters && (await readVoterList(new Blob([voters]))))),
   /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
   verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
@@ -64,9 +66,6 @@ function showReport() {
   byId("giver").hidden = Boolean(rest)
 }
 
-/** Returns whether a file is PEM text. A bundle or a visit file may quote a certificate, but always has a zero byte. */
-const isCertificateFile = (data) => !data.includes(0) && readRoots(new TextDecoder().decode(data)).length > 0
-
 /** Takes note of one chosen file. Returns the name of a message if it is a file that cannot be used. */
 async function accept(file, progress) {
   if (!(await kindOf(file))) {
@@ -77,7 +76,8 @@ async function accept(file, progress) {
     }
     const data = file.size <= FILE_BYTES_MAX ? await bytesOf(file) : null
     if (data && isNetworkFile(data)) return void (networkSpec = readNetwork(data))
-    if (data && isCertificateFile(data)) return void suppliedRoots.push(...readRoots(new TextDecoder().decode(data)))
+    const roots = data ? readRootFile(data) : []
+    if (roots.length) return void suppliedRoots.push(...roots)
   }
   const unpacked = await unpackBundle(file, progress)
   await progress()

@@ -1,9 +1,11 @@
 // Decodes and validates the records of docs/formats.md. Their schemas are generated from the Python classes.
-import { decode, encode, MalformedError } from "./cbor.mjs"
+import { compareBytes, decode, DEPTH_MAX, encode, MalformedError, Reader } from "./cbor.mjs"
 
 /* global RECORDS */ // defined by the build
 
 const U64_MAX = 2n ** 64n - 1n
+const SCAN_ABOVE = 2 ** 16
+const NULL = encode(null)
 const CHECKS = {
   int: (value) => typeof value === "number" || typeof value === "bigint",
   bytes: (value) => value instanceof Uint8Array,
@@ -12,21 +14,67 @@ const CHECKS = {
 }
 const LIMITS = {
   Size: (value, size) => [value.length === size, `size=${size}`],
-  Most: (value, count) => [(typeof value === "string" ? [...value] : value).length <= count, `count=${count}`],
+  Most: (value, count) => [(typeof value === "string" ? [...value.slice(0, 2 * count + 1)] : value).length <= count, `count=${count}`],
   Between: (value, low, high) => [low <= value && value <= high, `low=${low}, high=${high}`],
 }
 
 /** Decodes a record of the given type to an object. Throws MalformedError. */
-export const unpack = (kind, data) => read(kind, decode(data))
+export const unpack = (kind, data) => read(kind, decodeRecord(kind, data))
+
+/** Decodes the Map of a record, for `read`. */
+export const decodeRecord = (kind, data) => decodeAs({ is: "record", of: kind }, data, kind)
+
+/** Decodes an array of records. Throws MalformedError, which calls the array `name`. */
+export function unpackArray(kind, data, name) {
+  const type = { is: "array", limits: [["Most", Infinity]], of: { is: "record", of: kind } }
+  return field(type, decodeAs(type, data, name), name)
+}
+
+/** Long data is checked before it is decoded, because a value of the wrong shape can take many times its size in memory. */
+function decodeAs(type, data, where) {
+  if (data.length > SCAN_ABOVE) scan(type, new Reader(data), where)
+  return decode(data)
+}
+
+function scan(type, reader, where) {
+  if (type.optional && reader.skip(NULL)) return
+  const [value, count] = reader.shallow(DEPTH_MAX)
+  if (type.is === "record" && value instanceof Map) return scanFields(type.of, reader, count)
+  field(type, value, where)
+  if (type.is === "array") checkCount(type.limits, count, where)
+  for (let item = 0; item < count; item++) scan(type.of, reader, where)
+}
+
+function scanFields(kind, reader, count) {
+  const record = RECORDS[kind]
+  record.keys ??= [["v", {}], ...record.fields].map(([name, type]) => [encode(name), name, type]).sort(([a], [b]) => compareBytes(a, b))
+  let [present, isWhole] = [0, true]
+  for (const [key, name, type] of record.keys) {
+    if (present < count && reader.skip(key)) {
+      if (name === "v") checkVersion(kind, reader.shallow(DEPTH_MAX)[0])
+      else scan(type, reader, `${kind}.${name}`)
+      present++
+    } else if (!("added" in type)) isWhole = false
+  }
+  if (!isWhole || present !== count) throw new MalformedError(`not the fields of a ${kind}`)
+}
+
+function checkVersion(kind, stated) {
+  const { version } = RECORDS[kind]
+  if (!CHECKS.int(stated)) throw new MalformedError(`the version of a ${kind} is not int`)
+  if (stated !== version) throw new MalformedError(`${kind} of version ${stated}; this program reads version ${version}`)
+}
+
+function checkCount([[, most]], count, where) {
+  if (count > most) throw new MalformedError(`${where} has ${count} items, ${most} at most`)
+}
 
 export function read(kind, value) {
-  const { version, fields } = RECORDS[kind]
+  const { fields } = RECORDS[kind]
   const present = value instanceof Map ? fields.filter(([name, type]) => value.has(name) || !("added" in type)) : []
   const isWhole = value instanceof Map && value.size === present.length + 1 && value.has("v") && present.every(([name]) => value.has(name))
   if (!isWhole) throw new MalformedError(`not the fields of a ${kind}`)
-  const foundVersion = value.get("v")
-  if (!CHECKS.int(foundVersion)) throw new MalformedError(`the version of a ${kind} is not int`)
-  if (foundVersion !== version) throw new MalformedError(`${kind} of version ${foundVersion}; this program reads version ${version}`)
+  checkVersion(kind, value.get("v"))
   const found = Object.fromEntries(present.map(([name, type]) => [name, field(type, value.get(name), `${kind}.${name}`)]))
   // A field that was added to a released record is encoded only if it differs from its default, `added`.
   for (const [name, type] of fields) {
@@ -45,7 +93,7 @@ function field({ is, limits, of, optional }, value, where) {
   if (is === "record") return read(of, value)
   if (is === "array") {
     if (!Array.isArray(value)) throw new MalformedError(`${where} is not an array`)
-    if (value.length > limits[0][1]) throw new MalformedError(`${where} has ${value.length} items, ${limits[0][1]} at most`)
+    checkCount(limits, value.length, where)
     return value.map((item) => field(of, item, where))
   }
   if (!CHECKS[is](value)) throw new MalformedError(`${where} is not ${is}`)

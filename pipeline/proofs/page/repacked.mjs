@@ -6,6 +6,7 @@ import { MalformedError } from "./cbor.mjs"
 const NAMED = [VERSION_NAME, ...RECORDS, ...OPTIONAL_FILES]
 const CHUNK = /^chunks\/(video|audit|sound)-[0-9]{8}\.sealed$/
 const LITTER = /(^|\/)(__MACOSX\/|\._[^/]*$|(\.DS_Store|Thumbs\.db|desktop\.ini)$)/
+const EXTENDED_HEADER_BYTES_MAX = 2 ** 20
 const PIECE = 2 ** 20
 
 /** A file cannot be unpacked to exactly one bundle. `problem` names a text in texts.mjs, and `detail` completes it. */
@@ -52,6 +53,7 @@ export async function tarFiles(archive) {
       files.push({ name: longName || `${prefix}/${textOf(block.subarray(0, 100))}`, data })
       longName = null
     } else if (kind === "5" && !data.size) longName = null
+    else if (data.size > EXTENDED_HEADER_BYTES_MAX) throw damagedTar()
     else if (kind === "L") longName = textOf(await bytesOf(data))
     else if (kind === "x") longName = paxPath(await bytesOf(data))
     else if (kind !== "g" || paxPath(await bytesOf(data)) !== null) throw damagedTar()

@@ -42,9 +42,10 @@ function whoRecorded(signer, expected, title) {
   return section(title, paragraph(label(signer === expected ? "byExpected" : "byHolder")), keyLine(signer), ...other)
 }
 
-function source({ name, layers }) {
+function source({ name, layers, members = [] }) {
+  const inside = members.length ? [paragraph(plainText(label("member", members.map((one) => JSON.stringify(one)).join(" → "))), "dim")] : []
   const packed = layers.includes("page") ? [paragraph(label("pageOnly"), "dim")] : layers.length ? [paragraph(label("unpacked"), "dim")] : []
-  return [paragraph(label("checked", name, formatTime(Date.now())), "dim"), ...packed]
+  return [paragraph(label("checked", name, formatTime(Date.now())), "dim"), ...inside, ...packed]
 }
 
 function anchorItems({ level, chain, untrusted }, hasNetwork) {
@@ -63,10 +64,17 @@ function timestampItems(all) {
   return [...[...last.values()].map(describe), ...(trusted.length < all.length ? [["open", label("unknownRoot")]] : [])]
 }
 
+function timeItems({ contradictions, tolerance_s, unconfirmed_until }) {
+  const describe = ({ source, record, claimed, no_later_than }) =>
+    label("contradiction", label("datedPart")[record], formatTime(claimed), label("timeSource")[source], formatTime(no_later_than), tolerance_s / 60)
+  const late = unconfirmed_until === null ? [] : [["open", label("confirmedLate", formatTime(unconfirmed_until))]]
+  return [...contradictions.map((one) => ["bad", describe(one)]), ...late]
+}
+
 function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork) {
   const period = label("period", formatTime(started), formatEnd(started, ended))
   const anchors = found.timestamps.length && found.anchored === "none" ? [] : anchorItems(anchored, hasNetwork)
-  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...timestampItems(found.timestamps), ...anchors]))
+  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
 }
 
 const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key))
@@ -169,11 +177,12 @@ export function bundleReport(file, verdict, { expected, hasNetwork, trail, failu
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const [tone, heading, why] = judge(found.signer, expected)
   const isTrusted = tone === "good"
-  const summary = [label(why), completeness(verdict, trail), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const isMisdated = found.times.contradictions.length > 0
+  const summary = [...(isMisdated ? [label("misdatedWhy")] : []), label(why), completeness(verdict, trail), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
   return {
-    tone: isTrusted && verdict.anchored.untrusted ? "open" : tone,
-    opening: [createElement("h2", label(heading)), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict), whoRecorded(found.signer, expected, "who")],
+    tone: isMisdated ? "bad" : isTrusted && verdict.anchored.untrusted ? "open" : tone,
+    opening: [createElement("h2", label(isMisdated && tone !== "bad" ? "misdated" : heading)), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict), whoRecorded(found.signer, expected, "who")],
     rest: [
       when(verdict, found, hasNetwork),
       whoWasPresent(verdict, found, trail),

@@ -22,7 +22,9 @@ const [TST_INFO, CONTENT_TYPE, MESSAGE_DIGEST] = ["2a864886f70d0109100104", "2a8
 const [COMMON_NAME, TIME_STAMPING] = ["550403", "2b06010505070308"]
 const [KEY_USAGE, ALTERNATIVE_NAMES, CONSTRAINTS, POLICIES, PURPOSES] = ["551d0f", "551d11", "551d13", "551d20", "551d25"]
 const UNDERSTOOD = [KEY_USAGE, ALTERNATIVE_NAMES, CONSTRAINTS, POLICIES, PURPOSES]
-const CERTIFICATE_SIGNING = 4
+const [RSA_PSS, MGF1, KEY_IDENTIFIER, ANY_PURPOSE] = ["2a864886f70d01010a", "2a864886f70d010108", "551d0e", "551d2500"]
+const [CERTIFICATE_SIGNING, DATA_SIGNING] = [4, 0xc0]
+const GRANTED = ["00", "01"]
 
 // DER
 
@@ -69,22 +71,46 @@ function secondsOf(digits) {
 
 // Signatures
 
-function isSignedBy(keyInfo, hash, message, signature) {
+const algorithmName = (identifier) => oid(parts(identifier)[0])
+
+function pssParameters(parameters) {
+  const fields = Object.fromEntries(parts(parameters).map(({ tag, content }) => [tag - FIRST, only(elements(content))]))
+  ensure(algorithmName(fields[1]) === MGF1)
+  const saltLength = fields[2] ? Number(integer(contentOf(fields[2], INTEGER))) : 20
+  return { hash: HASHES[algorithmName(fields[0])], maskHash: HASHES[algorithmName(parts(fields[1])[1])], saltLength }
+}
+
+/** Verifies a signature, with the scheme's own hash function if `givenHash` is null. */
+function isSignedBy(keyInfo, scheme, givenHash, message, signature) {
+  const pss = algorithmName(scheme) === RSA_PSS ? pssParameters(parts(scheme)[1]) : null
+  const hash = pss ? pss.hash : (givenHash ?? SIGNED_WITH[algorithmName(scheme)])
   const [algorithm, bits] = parts(keyInfo)
   const [kind, parameter] = parts(algorithm)
   const key = contentOf(bits, BITS).subarray(1)
   if (oid(kind) === EC_KEY) return CURVES[oid(parameter)].verify(signature, hash(message), key, { prehash: false, lowS: false, format: "der" })
-  return oid(kind) === RSA_KEY && isSignedByRsa(key, hash, message, signature)
+  return [RSA_KEY, RSA_PSS].includes(oid(kind)) && isSignedByRsa(key, pss, hash, message, signature)
 }
 
-/** Verifies RSASSA-PKCS1-v1_5 by comparing whole encodings (RFC 8017, 8.2.2). WebCrypto is missing on plain HTTP pages. */
-function isSignedByRsa(key, hash, message, signature) {
+/** Returns whether a number of at most `bits` bits is an EMSA-PSS encoding of a message. */
+function isPssEncoding(encoded, bits, { hash, maskHash, saltLength }, message) {
+  const blockBits = bits - 8 * (hash.outputLen + 1)
+  if (encoded >> BigInt(bits) || (encoded & 255n) !== 0xbcn || 8 * saltLength >= blockBits) return false
+  const seed = bigEndian(encoded >> 8n, hash.outputLen)
+  const blockSize = Math.ceil(blockBits / 8)
+  const masks = Array.from({ length: Math.ceil(blockSize / maskHash.outputLen) }, (_, counter) => maskHash(join(seed, bigEndian(counter, 4))))
+  const block = BigInt.asUintN(blockBits, (encoded >> BigInt(bits - blockBits)) ^ integer(join(...masks).subarray(0, blockSize)))
+  return block >> BigInt(8 * saltLength) === 1n && same(seed, hash(join(new Uint8Array(8), hash(message), bigEndian(block, saltLength))))
+}
+
+/** Verifies RSASSA-PSS, or PKCS1-v1_5 by comparing whole encodings (RFC 8017, 8.2.2). WebCrypto is missing on plain HTTP pages. */
+function isSignedByRsa(key, pss, hash, message, signature) {
   const [modulus, exponent] = parts(only(elements(key))).map((part) => integer(contentOf(part, INTEGER)))
   const bits = modulus.toString(2).length
   const size = Math.ceil(bits / 8)
   if (bits < 2048 || bits > 8192 || exponent < 3n || exponent >> 64n || signature.length !== size || integer(signature) >= modulus) return false
   let power = 1n
   for (let [base, rest] = [integer(signature), exponent]; rest; base = (base * base) % modulus, rest >>= 1n) if (rest & 1n) power = (power * base) % modulus
+  if (pss) return isPssEncoding(power, bits - 1, pss, message)
   const name = unhex(Object.keys(HASHES).find((one) => HASHES[one] === hash))
   const info = join([SEQUENCE, 17 + hash.outputLen, SEQUENCE, 13, OID, 9], name, [5, 0, OCTETS, hash.outputLen], hash(message))
   return same(bigEndian(power, size), join([0, 1], new Uint8Array(size - info.length - 3).fill(255), [0], info))
@@ -94,33 +120,39 @@ function isSignedByRsa(key, hash, message, signature) {
 
 const fieldsOf = (certificate) => parts(parts(certificate)[0])
 
-/** Reads an authority's response, and checks that it is undamaged and covers `record`. Throws MalformedError. */
-export function readToken(response, record) {
+/** Reads an authority's response, and checks that it is undamaged and covers the SHA-256 `digest`. Throws MalformedError. */
+export function readToken(response, digest) {
   try {
-    return parseToken(response, record)
+    return parseToken(response, digest)
   } catch (error) {
     throw error instanceof MalformedError ? error : new MalformedError("it is not an RFC 3161 token")
   }
 }
 
-function parseToken(response, record) {
+function parseToken(response, digest) {
   const [status, ...rest] = parts(only(elements(response)))
-  if (hex(contentOf(parts(status)[0], INTEGER)) !== "00") throw new MalformedError("the authority refused the request")
+  if (!GRANTED.includes(hex(contentOf(parts(status)[0], INTEGER)))) throw new MalformedError("the authority refused the request")
   const signedData = parts(only(parts(parts(only(rest))[1], FIRST)))
   const content = contentOf(only(parts(parts(signedData[2])[1], FIRST)), OCTETS)
-  const certificates = parts(signedData[3], FIRST)
+  const distinct = new Map(parts(signedData[3], FIRST).map((one) => [hex(one.raw), one]))
+  const certificates = [...distinct.values()].filter(({ tag }) => tag === SEQUENCE)
   ensure(certificates.length <= CERTIFICATES_MAX)
   const signerInfo = parts(only(parts(signedData.at(-1), SET)))
-  const serial = parts(signerInfo[1])[1].raw
-  const signer = only(certificates.filter((one) => same(fieldsOf(one)[1].raw, serial)))
+  const signer = only(certificates.filter((one) => holds(() => isNamed(one, signerInfo[1]))))
   const info = parts(only(elements(content)))
   const [algorithm, imprint] = parts(info[2])
   ensure(imprint)
   const times = timesOf(info)
   const authority = commonName(fieldsOf(signer)[5])
   if (!isContentSigned(signerInfo, content, signer)) throw new MalformedError("its signature does not match, or uses an unsupported algorithm")
-  if (oid(parts(algorithm)[0]) !== SHA256 || !same(contentOf(imprint, OCTETS), sha256(record))) throw new MalformedError("it was issued for other data")
+  if (oid(parts(algorithm)[0]) !== SHA256 || !same(contentOf(imprint, OCTETS), digest)) throw new MalformedError("it was issued for other data")
   return { ...times, authority, signer, certificates }
+}
+
+function isNamed(certificate, signerId) {
+  const [, serial, , issuer] = fieldsOf(certificate)
+  if (signerId.tag === SEQUENCE) return same(signerId.content, join(issuer.raw, serial.raw))
+  return same(contentOf(signerId, 0x80), contentOf(extensionOf(readCertificate(certificate), KEY_IDENTIFIER), OCTETS))
 }
 
 function commonName(name) {
@@ -147,15 +179,15 @@ function isContentSigned(signerInfo, content, signer) {
   const attributes = new Map(pairs.map(([kind, values]) => [oid(kind), hex(parts(values, SET)[0].content)]))
   const signature = contentOf(signerInfo[5], OCTETS)
   if (!hash || attributes.get(CONTENT_TYPE) !== TST_INFO || attributes.get(MESSAGE_DIGEST) !== hex(hash(content))) return false
-  return holds(() => isSignedBy(fieldsOf(signer)[6], hash, join([SET], signerInfo[3].raw.subarray(1)), signature))
+  return holds(() => isSignedBy(fieldsOf(signer)[6], signerInfo[4], hash, join([SET], signerInfo[3].raw.subarray(1)), signature))
 }
 
 // Certificate paths
 
 function readCertificate(element) {
-  const [body, , signature] = parts(element)
+  const [body, scheme, signature] = parts(element)
   const [version, , algorithm, issuer, validity, subject, key, ...rest] = parts(body)
-  ensure(version.tag === FIRST)
+  ensure(version.tag === FIRST && same(scheme.raw, algorithm.raw) && signature.content[0] === 0)
   const [from, until] = parts(validity).map(({ tag, content }) => {
     const text = ascii(content).replace(/Z$/, "")
     return secondsOf(tag === SHORT_TIME ? `${text < "50" ? 20 : 19}${text}` : text)
@@ -166,8 +198,7 @@ function readCertificate(element) {
     ensure(!extensions.has(oid(fields[0])))
     extensions.set(oid(fields[0]), { isCritical: isTrue(fields[1]), value: contentOf(fields.at(-1), OCTETS) })
   }
-  const hash = SIGNED_WITH[oid(parts(algorithm)[0])]
-  return { body: body.raw, signature: contentOf(signature, BITS).subarray(1), hash, issuer: issuer.raw, subject: subject.raw, from, until, key, extensions }
+  return { raw: element.raw, body: body.raw, signature: contentOf(signature, BITS).subarray(1), scheme, issuer: issuer.raw, subject: subject.raw, from, until, key, extensions }
 }
 
 const isTrue = (element) => element?.tag === BOOLEAN && element.content[0] === 255
@@ -176,7 +207,7 @@ const extensionOf = ({ extensions }, name) => (extensions.has(name) ? only(eleme
 function isUsable(certificate, at) {
   const purposes = extensionOf(certificate, PURPOSES)
   if ([...certificate.extensions].some(([name, { isCritical }]) => isCritical && !UNDERSTOOD.includes(name))) return false
-  return (!purposes || parts(purposes).map(oid).includes(TIME_STAMPING)) && certificate.from <= at && at <= certificate.until
+  return (!purposes || parts(purposes).some((one) => [TIME_STAMPING, ANY_PURPOSE].includes(oid(one)))) && certificate.from <= at && at <= certificate.until
 }
 
 function hasIssued(issuer, certificate, depth, at) {
@@ -186,18 +217,22 @@ function hasIssued(issuer, certificate, depth, at) {
     const usage = extensionOf(issuer, KEY_USAGE)
     if (!isTrue(isAuthority) || (pathLength && depth > integer(contentOf(pathLength, INTEGER)))) return false
     if (usage && !(contentOf(usage, BITS)[1] & CERTIFICATE_SIGNING)) return false
-    return isSignedBy(issuer.key, certificate.hash, certificate.body, certificate.signature)
+    return isSignedBy(issuer.key, certificate.scheme, null, certificate.body, certificate.signature)
   })
 }
 
 function leadsTo(root, token) {
   const signer = readCertificate(token.signer)
   if (!signer.extensions.get(PURPOSES).isCritical || oid(only(parts(extensionOf(signer, PURPOSES)))) !== TIME_STAMPING) return false
-  const others = token.certificates.map(readCertificate)
-  let level = isUsable(signer, token.issued) ? [signer] : []
-  for (let depth = 0; depth < others.length; depth++) {
+  const usage = extensionOf(signer, KEY_USAGE)
+  if ((usage && !(contentOf(usage, BITS)[1] & DATA_SIGNING)) || !isUsable(signer, token.issued)) return false
+  if (same(signer.raw, root.raw)) return true
+  let others = token.certificates.map((one) => holds(() => readCertificate(one))).filter(Boolean)
+  let level = [signer]
+  for (let depth = 0; level.length; depth++) {
     const isAbove = (issuer) => level.some((one) => hasIssued(issuer, one, depth, token.issued))
     if (isAbove(root)) return true
+    others = others.filter(({ raw }) => !level.some((one) => same(one.raw, raw)))
     level = others.filter(isAbove)
   }
   return false
@@ -206,11 +241,17 @@ function leadsTo(root, token) {
 /** Returns the first of `roots` that certified the token's signer for timestamping at the token's time, if any. */
 export const trustedRoot = (token, roots) => roots.find((root) => holds(() => leadsTo(root, token)))
 
+const readRoot = (data) => ({ ...readCertificate(only(elements(data))), fingerprint: hex(sha256(data)) })
+
+/** Returns the certificates in a DER or PEM file. A bundle or a visit file may quote PEM text, but always has a zero byte. */
+export function readRootFile(data) {
+  const root = data[0] === SEQUENCE && holds(() => readRoot(data))
+  if (root) return [root]
+  return data.includes(0) ? [] : readRoots(new TextDecoder().decode(data))
+}
+
 /** Returns the certificates in the text of a PEM file, each with its SHA-256 `fingerprint`. Unreadable ones are left out. */
 export function readRoots(text) {
-  const read = ([, base64]) => {
-    const data = Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0))
-    return { ...readCertificate(only(elements(data))), fingerprint: hex(sha256(data)) }
-  }
+  const read = ([, base64]) => readRoot(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)))
   return [...text.matchAll(/-{5}BEGIN CERTIFICATE-{5}([^-]*)-{5}END/g)].map((block) => holds(() => read(block))).filter(Boolean)
 }

@@ -1,9 +1,10 @@
 // A bundle's RFC 3161 timestamps and what they prove. The messages must equal those of pipeline/proofs/timestamps.py.
+import { sha256 } from "@noble/hashes/sha2.js"
 import { MalformedError } from "./cbor.mjs"
 import { pack, unpack } from "./records.mjs"
 import { readRoots, readToken, trustedRoot } from "./rfc3161.mjs"
 
-const KINDS = ["opening", "head", "manifest"]
+export const KINDS = ["opening", "head", "manifest"]
 /* global TIMESTAMP_ROOTS */ // defined by the build as the text of pipeline/proofs/timestamp_roots.pem
 const PINNED = readRoots(TIMESTAMP_ROOTS)
 
@@ -18,12 +19,13 @@ function recordOf({ opening, heads, manifest }, kind, number) {
  * Throws MalformedError if it is damaged. `pause` is awaited now and then, so that the browser stays responsive.
  */
 export async function verifyTimestamps(encoded, records, supplied, pause) {
-  const checked = []
+  const [checked, digests] = [[], {}]
   for (const { kind: index, number, response } of unpack("Timestamps", encoded).tokens) {
     const kind = KINDS[index]
     let token = null
     try {
-      token = readToken(response, recordOf(records, kind, number))
+      const digest = (digests[`${kind} ${number}`] ??= sha256(recordOf(records, kind, number)))
+      token = readToken(response, digest)
     } catch (error) {
       if (!(error instanceof MalformedError)) throw error
       throw new MalformedError(`${kind === "head" ? `head ${number}` : kind}: ${error.message}`)

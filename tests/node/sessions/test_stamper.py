@@ -9,10 +9,11 @@ import trio
 import trio.testing
 
 from node.exits import UnavailableError
+from node.home.settings import Config
 from node.sessions.timestamps.files import TimestampFiles
-from node.sessions.timestamps.stamper import RETRY_S, Stamper, StampingLedger
+from node.sessions.timestamps.stamper import RETRY_S, Stamper, StampingLedger, StampJob
 from pipeline.proofs.manifest import sign
-from pipeline.proofs.timestamps import OPENING
+from pipeline.proofs.timestamps import MANIFEST, OPENING
 from pipeline.session import HEAD_SECONDS
 from tests.pipeline.sessions import small
 
@@ -75,9 +76,39 @@ async def test_failed_request_is_retried_and_a_missed_head_is_replaced(tmp_path:
     await trio.sleep(20.5 * 60)
     assert stamper.failures == {"late": "down"}
     await trio.sleep(RETRY_S)
-    assert files.has(SESSION, OPENING, "late")
+    assert files.file(SESSION, OPENING, "late").exists()
     await trio.sleep(5 * 60)
     stamper.close()
     await stamper.finished.wait()
     assert stored(tmp_path, b"late") == {"opening", "head-39", "manifest"}
     assert (stamper.waiting, stamper.failures, files.pending()) == ([], {}, [])
+
+
+@pytest.mark.parametrize("is_for_recording", [False, True])
+async def test_backlog_is_paced_and_delays_no_recording(
+    is_for_recording: bool, tmp_path: Path, nursery, autojump_clock
+) -> None:
+    digicert, sectigo = urls = Config().timestamp_authorities.split()
+    asked = {url: list[tuple[float, bool]]() for url in urls}
+
+    async def request(url: str, record: bytes) -> bytes:
+        asked[url].append((trio.current_time(), record == b"old"))
+        return b"token"
+
+    files = TimestampFiles(tmp_path)
+    stamper = Stamper(files, urls, request, is_for_recording=is_for_recording)
+    for number in range(5):
+        files.mark_pending(bytes([number]) * 32)
+        stamper.add(StampJob(bytes([number]) * 32, MANIFEST, b"old", is_backlog=True))
+    nursery.start_soon(stamper.run)
+    await trio.sleep(1)
+    if is_for_recording:
+        stamper.add(StampJob(SESSION, OPENING, b"new"))
+        await trio.sleep(20)
+        stamper.add(StampJob(SESSION, MANIFEST, b"new"))
+    stamper.close()
+    await stamper.finished.wait()
+    assert asked[digicert][:5] == [(0, True)] * 5
+    expected = [(1, False), (16, True), (31, False)] if is_for_recording else [(15 * turn, True) for turn in range(5)]
+    assert (asked[sectigo], trio.current_time()) == (expected, expected[-1][0])
+    assert (stamper.waiting, len(files.pending())) == (([sectigo], 4) if is_for_recording else ([], 0))

@@ -1,0 +1,122 @@
+"""Seeded fuzzing of the bundle, archive, visit file and token parsers under a memory cap.
+
+`python -m tests.page.fuzz ROUNDS SEED` fails if a parser raises anything but its own error, or needs too much memory.
+The seed fixes the damage. The token's keys are new in each run, so a failing input is printed.
+"""
+
+import gzip
+import io
+import random
+import re
+import resource
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from consensus.encoding import MalformedError, decode, encode
+from node.chain.evidence import read_evidence
+from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, TIMESTAMPS, VERSION_NAME, entries, layout
+from pipeline.proofs.bundle import verify_bundle
+from pipeline.proofs.packaging import unpack_bundle
+from pipeline.proofs.rfc3161 import read_token, trusted_root
+from pipeline.proofs.timestamps import SignedRecords, verify_timestamps
+from pipeline.proofs.visit import verify_visit
+from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
+from tests.pipeline.packagings import tarred, zipped, zipped_wide
+from tests.pipeline.sessions import archived, small
+from tests.pipeline.visits import joined, visit
+from tests.vectors.stored import FOLDER
+
+HEADROOM_BYTES = 100_000_000
+PARTS = small().records()
+
+
+def mutated(data: bytes, rng: random.Random) -> bytes:
+    """Damage data in a few places, half of them in the headers of ZIP files and MP4 boxes."""
+    marks = [match.start() for match in re.finditer(rb"PK[\1-\7]|....(moof|mdat|free)", data, re.DOTALL)] or [0]
+    changed = bytearray(data)
+    for _ in range(rng.choice([1, 1, 1, 2, 4])):
+        at = rng.choice([rng.randrange(len(data)), rng.choice(marks) + rng.randrange(64)]) % len(changed)
+        width = rng.choice([1, 2, 4, 8])
+        match rng.randrange(8):
+            case 0:
+                del changed[at + 1 : at + rng.choice([2, 9, len(data)])]
+            case 1:
+                changed[at:at] = rng.randbytes(width)
+            case 2 | 3:
+                changed[at : at + width] = rng.choice([b"\0", b"\xff"]) * width
+            case _:
+                changed[at] ^= 1 << rng.randrange(8)
+    return bytes(changed)
+
+
+def floods(count: int) -> Iterator[bytes]:
+    """Yield bundles with `count` empty arrays in place of each file, of each signed body and of each list in them."""
+    flood = b"\x9a" + count.to_bytes(4) + b"\x80" * count
+
+    def variants(data: bytes) -> Iterator[bytes]:
+        yield flood
+        record: Any = decode(data)
+        for key, value in record.items() if isinstance(record, dict) else ():
+            if key == "body":
+                yield from (encode(record | {key: body}) for body in variants(value))
+            elif isinstance(value, list):
+                yield encode(record | {key: "flood"}).replace(encode("flood"), flood)
+
+    for name in PARTS:
+        for data in variants(PARTS[name]) if name.endswith(".cbor") else [b"ab\n" * count]:
+            yield archived(PARTS | {name: data})
+    for name in (DELETION, HANDOVER, TIMESTAMPS, ANCHORS):
+        yield archived(PARTS | {VERSION_NAME: layout([name]), name: flood})
+
+
+def parse_bundle(file: bytes) -> None:
+    verdict = verify_bundle(unpack_bundle(memoryview(file)).data)
+    with suppress(MalformedError):
+        read_evidence(verdict.anchors or b"")
+    with suppress(MalformedError):
+        verify_timestamps(verdict.timestamps or b"", SignedRecords(b"", (), b""))
+
+
+def main(rounds: int, seed: int) -> None:
+    root = certify("Root", None, CA, is_rsa=True)
+
+    def parse_token(response: bytes) -> None:
+        with suppress(MalformedError):
+            trusted_root(read_token(response, b"record"), [root.certificate])
+
+    anchored = (FOLDER / "anchored_v1" / "bundle.tar").read_bytes()
+    files = [(entry.name, bytes(entry.data)) for entry in entries(memoryview(anchored))]
+    containers = [
+        archived(PARTS),
+        anchored,
+        gzip.compress(anchored, mtime=0),
+        tarred(files),
+        zipped(files),
+        zipped_wide(files),
+    ]
+    targets: list[tuple[Callable[[bytes], object], list[bytes]]] = [
+        (parse_bundle, containers[:2]),
+        (parse_bundle, containers[2:]),
+        (lambda file: verify_visit(io.BytesIO(file)).to_json(), [joined(visit())]),
+        (parse_token, [stamp(certify("TSA", certify("CA", root, CA), TIME_STAMPING), b"record")]),
+    ]
+    cap = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize() + HEADROOM_BYTES
+    resource.setrlimit(resource.RLIMIT_AS, (cap, cap))
+    for bundle in floods(3_000_000):
+        parse_bundle(bundle)
+    rng = random.Random(seed)
+    for _ in range(rounds):
+        for parse, samples in targets:
+            data = mutated(rng.choice(samples), rng)
+            try:
+                parse(data)
+            except BaseException:
+                print(data.hex())
+                raise
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
