@@ -69,7 +69,7 @@ def test_restore_after_key_import_keeps_the_newer_keys(
     assert new.home.interrupted_restore()
     assert new.backup("restore", new.path).code == 0
     assert (new.plays(session), new.run("keys", "show").result["generations"]) == (True, 2)
-    assert new.run("log", "--verify").code == 0
+    assert new.run("verify", "log").code == 0
 
 
 def test_restore_refuses_a_directory_with_other_keys_or_with_sessions(machine: Machine) -> None:
