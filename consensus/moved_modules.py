@@ -163,7 +163,7 @@ node.sessions -> node.sessions.replicas: holding=custodian lots=placement_seed p
 node.sessions -> node.sessions.storage: chunk_moving=offload offload offload_destination orphans store_location
     storing=store_location strays=orphans tier_marker tiers
 node.sessions.deletions -> node.sessions.deletions: deleted=queries releasing=worker
-node.sessions.index -> node.sessions.index: body_parts=annotations dossier=metadata_archive sharing=sync
+node.sessions.index -> node.sessions.index: dossier=metadata_archive sharing=sync
 node.sessions.onchain -> node.sessions.onchain: committing=commitments vouching=storage_claims
 node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed
 node.sharing -> node.commands.desktop: terminal=share_terminal
