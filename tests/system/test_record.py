@@ -184,6 +184,7 @@ def test_full_disk_ends_session_and_keeps_sealed_data(others: int, tmp_path: Pat
     assert ("`lucid-node recover`" if others else "nothing can be recorded, the disk is full") in refused
     verdict = json.loads((tmp_path / "verify").read_text().splitlines()[-1])
     assert (verdict["valid"], verdict["complete"]) == (True, False)
+    assert str(disk) not in json.dumps(verdict)
     played = (tmp_path / "out").read_bytes()
     assert len(played) > 8_000_000
     assert whole.read_bytes().startswith(played)
