@@ -90,9 +90,9 @@ def remove_receipt(state: Path, title: str) -> None:
 def unrecorded_backup_time(state: Path) -> int:
     """Return the time of the last backup (node/backup/last_run) if its release wrote no receipts, or else 0."""
     with suppress(OSError, MalformedError):
-        match None if (state / DIRECTORY).exists() else decode((state / "account").read_bytes()):
-            case {"made": int(made)}:
-                return made
+        account = None if (state / DIRECTORY).exists() else decode((state / "account").read_bytes())
+        if isinstance(account, dict) and isinstance(made := account.get("made"), int):
+            return made
     return 0
 
 

@@ -130,8 +130,8 @@ def _replicated_sessions(reader: Reader) -> set[bytes]:
 def describe_protection(protection: Protection) -> str:
     """Say in a few words how a session is protected."""
     if protection["backups"]:
-        places = " and ".join(f"{copy['place']} ({format_time(copy['made'])})" for copy in protection["backups"])
-        return f"backed up at {places}"
+        copies = " and ".join(f"{copy['place']} ({format_time(copy['made'])})" for copy in protection["backups"])
+        return f"backed up at {copies}"
     if protection["level"] == "replicated":
         return "replicated"
     if protection["level"] == "unconfirmed":
