@@ -150,7 +150,7 @@ def _is_candidate(name: str, data: memoryview) -> bool:
         return not _DOCUMENT_NAME.search(name)
     if kind not in {None, "page"} or _ARCHIVE_NAME.search(name):
         return True
-    if data[257:263] == b"ustar\0" or data[: len(VERSION_NAME) + 1] == f"{VERSION_NAME}\0".encode():
+    if bytes(data[257:263]) == b"ustar\0" or data[: len(VERSION_NAME) + 1] == f"{VERSION_NAME}\0".encode():
         return True
     return (kind == "page" or name.endswith((".html", ".htm"))) and bool(_embedded(data)[0])
 

@@ -11,13 +11,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import pack
 from node.exits import CommandError
-from node.home.settings import Config
 from node.sessions.records import SessionRecords
 from node.sessions.timestamps.roots import load_roots
 from pipeline import durable
@@ -27,6 +26,18 @@ if TYPE_CHECKING:
     from pipeline.proofs.rfc3161 import Certificate, Token
 
 _TOKEN_NAME: Final = re.compile(r"(opening|manifest|head)(?:-([0-9]{1,12}))?\.[0-9a-f]{16}\.tsr")
+
+
+class TimestampSettings(Protocol):
+    """The settings that decide which tokens a node stores."""
+
+    @property
+    def timestamp_authorities(self) -> str:
+        """The authorities' URLs, separated by spaces."""
+
+    @property
+    def timestamp_roots(self) -> str:
+        """The file with their root certificates, or nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +64,12 @@ class TimestampFiles:
     """The directory of a node's timestamps, which may not exist. Its methods block."""
 
     path: Path
-    config: Callable[[], Config] = Config
+    config: Callable[[], TimestampSettings] | None = None
     """Returns the node's settings. Only their roots reveal damage to the certificates in a token."""
 
     def own_roots(self) -> "list[Certificate]":
         """Return the certificates in record.timestamp_roots. Raises CommandError."""
-        file = self.config().timestamp_roots
+        file = "" if self.config is None else self.config().timestamp_roots
         return load_roots([file] if file else [])
 
     def has(self, session: SessionId, subject: timestamps.Subject, url: str, record: bytes) -> bool:
@@ -152,6 +163,8 @@ class TimestampFiles:
         """Return whether a configured authority's token is untrusted. It was trusted when it was stored."""
         from pipeline.proofs.rfc3161 import pinned_roots, trusted_root
 
+        if self.config is None:
+            return False
         try:
             suffixes = tuple(map(_suffix, self.config().timestamp_authorities.split()))
             return file.name.endswith(suffixes) and trusted_root(token, [*self.own_roots(), *pinned_roots()]) is None
