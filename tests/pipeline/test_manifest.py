@@ -99,7 +99,7 @@ def test_open_opening_accepts_only_a_signed_opening() -> None:
         open_opening(replace(signed, body=pack(MADE.manifest)))
 
 
-@pytest.mark.parametrize("path", ["/data", "/home/ann/.lucid/chunks", "/media/Ann's disk/this is it/my files"])
+@pytest.mark.parametrize("path", ["/data", "/srv/ann/.lucid/chunks", "/media/Ann's disk/this is it/my files"])
 @pytest.mark.parametrize(
     "message",
     [
