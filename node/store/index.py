@@ -245,8 +245,8 @@ class Index:
         if content.covers is None or not wanted:
             return bool(wanted)
         document = Doc[_Values]()
-        roots = [document.get(root, type=Map) for root in ("labels", *_SETS)]
         document.apply_update(content.update)
+        roots = [document.get(root, type=Map).keys() for root in ("labels", *_SETS)]
         return any(key.partition("/")[0] in wanted for root in roots for key in root)
 
     def erased_sessions(self) -> set[SessionId]:

@@ -101,7 +101,8 @@ def _add_selection(parser: CommandParser) -> None:
 
 
 def _take_label(args: argparse.Namespace, words: list[str]) -> None:
-    *args.session, args.text = [*args.session, args.text, *words]
+    given = [*args.session, args.text, *words]
+    args.session, args.text = given[:-1], given[-1]
 
 
 def define_label(parser: CommandParser) -> None:
