@@ -366,7 +366,7 @@ class _BackupRun:
         if self._eraser.obstacle:
             self._warnings.append(
                 f"damaged or unknown data at {self._store.title} may hold deleted sessions: "
-                f"`lucid-node backup forget {self._eraser.obstacle}` removes it"
+                f"{self._eraser.obstacle} removes it"
             )
         if held := self._eraser.held:
             self._warnings.append(

@@ -155,7 +155,7 @@ def _erase(
     if append_only:
         return replace(before, reason="it is append-only; a restore applies the deletion", until=_UNTIL_ALLOWED)
     if eraser.obstacle:
-        until = f"you run `lucid-node backup forget {eraser.obstacle}` and back up there"
+        until = f"you run {eraser.obstacle} and back up there"
         return replace(before, reason="damaged or unknown data there cannot be rewritten", until=until)
     if is_other_disk:
         return replace(before, reason="another disk was there before", until="the next backup to that disk")

@@ -74,11 +74,7 @@ def forget(
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
-            receipt = load_receipt(paths.state, store.title)
-            staying = {snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going}
-            if receipt is not None and receipt.made not in staying:
-                complete = receipt.complete & pruner.coverage.inventory.closed()
-                save_receipt(paths.state, replace(receipt, made=newest.copy.at, complete=complete))
+            _update_receipt(paths, catalog, going, pruner.coverage)
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
             for key_series in affected:
@@ -87,6 +83,15 @@ def forget(
                 ):
                     kept.append(pruner.warnings[-1])
     return ForgetResult(before_count - len(catalog.names()), tuple(kept))
+
+
+def _update_receipt(paths: BackupPaths, catalog: SnapshotCatalog, going: Collection[str], newest: Coverage) -> None:
+    """If the snapshot that the receipt describes is about to go, promise only what the newest remaining one has."""
+    receipt = load_receipt(paths.state, catalog.store.title)
+    staying = [snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going]
+    if receipt is not None and receipt.made not in staying:
+        complete = receipt.complete & newest.inventory.closed()
+        save_receipt(paths.state, replace(receipt, made=staying[-1], complete=complete))
 
 
 def _remaining(catalog: SnapshotCatalog, named: Collection[str]) -> tuple[list[StoredSnapshot], StoredSnapshot]:

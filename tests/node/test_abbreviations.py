@@ -69,7 +69,8 @@ def test_every_released_abbreviation_means_the_same_option() -> None:
     ],
 )
 def test_an_abbreviation_parses_like_the_full_option(short: str, full: str) -> None:
-    assert parser().parse_args(short.split()) == parser().parse_args(full.split())
+    parse = parser().parse_args
+    assert parse(short.split()) == parse(full.split())
 
 
 @pytest.mark.parametrize("line", ["backup restore --a", "backup --a", "payout setup --max 1", "status --h"])

@@ -69,7 +69,7 @@ class DestinationEraser:
         self.erased = frozenset[SessionId]()
         """The sessions of which nothing but the signed records is left."""
         self.obstacle = ""
-        """The `backup forget` option that removes the data that could not be rewritten, if there is any."""
+        """The command that removes the data that could not be rewritten, if there is any."""
         self.removed = 0
 
     def deleted(self) -> set[SessionId]:
@@ -115,16 +115,16 @@ class DestinationEraser:
         tombstones = self._rewriter.tombstones
         lineage = self._known.lineage()
         for snapshot in self._unchecked:
-            found = self._rewriter.survey(snapshot)
-            for session in found.unfinished & local.keys():
+            survey = self._rewriter.survey(snapshot)
+            for session in survey.unfinished & local.keys():
                 tombstone = tombstones[session]
                 if self._reader and not tombstone.records and tombstone.manifest == local[session].manifest:
                     tombstones[session] = with_records(tombstone, session, self._reader)
             if snapshot.name not in lineage:  # a hold in any other snapshot was released here
-                self.held -= found.opened
+                self.held -= survey.opened
                 self.held |= {
                     session
-                    for session in found.held
+                    for session in survey.held
                     if session not in self.stored.tombstones or is_after_deletion(snapshot, tombstones[session])
                 }
         for session in self.held:
@@ -136,7 +136,7 @@ class DestinationEraser:
             return
         self._locks.confirm()
         self._remove_chunks(chunks)
-        if self.is_pending:  # credentials that may not delete are found out before anything is uploaded
+        if self.is_pending:  # credentials that may not delete are detected before anything is uploaded
             self._locks.remove_object(f"{self.catalog.series[0].name}/absent")
         released = set[str]()
         is_settled = False
@@ -175,7 +175,7 @@ class DestinationEraser:
         """Rewrite a snapshot, and return whether that changed it."""
         series = snapshot.series
         if self._rewriter.survey(snapshot).unreadable:
-            self.obstacle = f"--snapshot {snapshot_id(snapshot.name)}"
+            self.obstacle = f"`lucid-node backup forget --snapshot {snapshot_id(snapshot.name)}`"
         copy = self._rewriter.rewrite(snapshot, partial(self._upload, series))
         if copy.pieces == snapshot.copy.pieces:
             return False
@@ -206,11 +206,11 @@ class DestinationEraser:
         """Remove the pieces that no snapshot refers to, unless a damaged or undelivered snapshot may need them."""
         unreferenced = self.catalog.unreferenced(series, series.objects(self._store, "pieces"))
         if damaged := [name for name in self.catalog.names(series) if name in self.catalog.damaged]:
-            self.obstacle = f"--snapshot {snapshot_id(damaged[0])}"
+            self.obstacle = f"`lucid-node backup forget --snapshot {snapshot_id(damaged[0])}`"
         elif all(self._is_redundant(series, name) for name in sorted(unreferenced - released)):
             self._remove(sorted(unreferenced))
         else:
-            self.obstacle = "--force"
+            self.obstacle = "`lucid-node backup forget --force`"
         if isinstance(self._store, DirectoryObjectStore):
             self._store.remove_leftovers(series.name)
 

@@ -37,7 +37,7 @@ _SEALED_FILE: Final = re.compile(rb"((chunks|moved)/[0-9a-f]{2}/([0-9a-f]{64}))(
 _Rows = Iterator[tuple[bytes, bytes]]
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Survey:
     """What a piece or a snapshot holds of the deleted sessions."""
 
@@ -93,49 +93,49 @@ class SnapshotRewriter:
                 self._cached_bytes += len(piece)
         total = Survey()
         for name in snapshot.pieces():
-            found = self._surveys[name]
-            total.opened |= found.opened
-            total.closed |= found.closed
-            total.deleted |= found.deleted
-            total.held |= found.held
-            total.unreadable |= found.unreadable
-            total.chunks.update(found.chunks)
+            survey = self._surveys[name]
+            total.opened.update(survey.opened)
+            total.closed.update(survey.closed)
+            total.deleted.update(survey.deleted)
+            total.held.update(survey.held)
+            total.unreadable.update(survey.unreadable)
+            total.chunks.update(survey.chunks)
         return total
 
     def _survey_piece(self, piece: bytes) -> Survey:
-        found = Survey()
+        rows = list(rows_in(piece))
+        survey = Survey(has_moved_rows=any(key.startswith(_MOVED_ROWS) for key, _ in rows))
         inventory = SessionInventory()
-        for key, value in rows_in(piece):
+        for key, value in rows:
             if key.startswith(RECORD):
                 inventory.observe(key, value)
-                found.has_moved_rows |= key.startswith(_MOVED_ROWS)
                 with suppress(MalformedError):  # a damaged record names no file
-                    self._survey_row(found, *split_record_key(key), value)
+                    self._survey_row(survey, *split_record_key(key), value)
         for session in map(SessionId, inventory.sessions):
             if session in self.tombstones:
-                found.opened.add(session)
+                survey.opened.add(session)
                 if inventory.sessions[session] == self.tombstones[session].manifest:
-                    found.closed.add(session)
+                    survey.closed.add(session)
         self.inventory.merge(inventory)
-        return found
+        return survey
 
-    def _survey_row(self, found: Survey, table: str, key: Key, value: bytes) -> None:
+    def _survey_row(self, survey: Survey, table: str, key: Key, value: bytes) -> None:
         session = unpack(Placement, value).session if table == PLACEMENTS else _session_of(table, key)
         if session is None or session not in self.tombstones:
             return
         if table == "sessions":
             self._openings[session] = value
         elif table == "chunks":
-            found.chunks[session] += 1
+            survey.chunks[session] += 1
             self.files[unpack(Row, value).chunk.file] = session
         elif table in (PLACEMENTS, CATALOG) and isinstance(file := key[-1], bytes):
             self.files[file] = session
         elif table == DELETING:
             self.files.update({value[at : at + 32]: session for at in range(0, len(value), 32)})
         elif table == DELETIONS:
-            found.deleted.add(session)
+            survey.deleted.add(session)
         elif table == HOLDS:
-            found.held.add(session)
+            survey.held.add(session)
 
     def deleted_files(self) -> list[Digest]:
         """Return the sealed files that are to be removed."""
@@ -144,27 +144,27 @@ class SnapshotRewriter:
     def rows(self, snapshot: StoredSnapshot) -> _Rows:
         """Yield the rows of a snapshot with the deletions applied. Raises ObjectChangedError if it is damaged."""
         series = snapshot.series
-        found = self.survey(snapshot)
-        if found.unreadable:
-            raise ObjectChangedError(min(found.unreadable), self._store.title, "is missing or damaged")
-        unfinished = frozenset(found.unfinished & self.tombstones.keys())
+        survey = self.survey(snapshot)
+        if survey.unreadable:
+            raise ObjectChangedError(min(survey.unreadable), self._store.title, "is missing or damaged")
+        unfinished = frozenset(survey.unfinished & self.tombstones.keys())
         for piece in in_order(lambda digest: self._fetch(series, series.object_of(digest)), snapshot.copy.pieces):
             yield from self._filter(piece, unfinished, is_moving=True)
-        yield from self._last_rows(self._moved_rows(snapshot), found).items()
+        yield from self._last_rows(self._moved_rows(snapshot), survey).items()
 
     def rewrite(self, snapshot: StoredSnapshot, upload: Callable[[bytes], Digest]) -> HomeCopy:
         """Return a snapshot with the deletions applied, and pass its new pieces to `upload`. Damaged pieces stay."""
         series = snapshot.series
-        found = self.survey(snapshot)
-        unfinished = frozenset(found.unfinished & self.tombstones.keys())
+        survey = self.survey(snapshot)
+        unfinished = frozenset(survey.unfinished & self.tombstones.keys())
         moved = self._moved_rows(snapshot)
-        last = self._last_rows(moved, found)
+        last = self._last_rows(moved, survey)
         is_moving = last != moved
         pieces = list[tuple[Digest | None, int]]()
         for digest in snapshot.copy.pieces:
             name = series.object_of(digest)
             variant = name, unfinished, is_moving and self._surveys[name].has_moved_rows
-            if variant not in self._rewritten and name not in found.unreadable:
+            if variant not in self._rewritten and name not in survey.unreadable:
                 old = self._fetch(series, name)
                 new = pack_rows(self._filter(old, unfinished, is_moving=is_moving))
                 replacement = upload(new) if new and new != old else digest
@@ -183,10 +183,10 @@ class SnapshotRewriter:
 
     def recount(self, snapshot: StoredSnapshot) -> HomeCopy:
         """Return a snapshot with the numbers of sessions and chunks that it has once the deletions are applied."""
-        found = self.survey(snapshot)
+        survey = self.survey(snapshot)
         copy = snapshot.copy
-        chunks = sum(found.chunks[session] for session in (found.opened - found.deleted) & self.tombstones.keys())
-        dropped = sum(not self.tombstones[session].records for session in found.unfinished & self.tombstones.keys())
+        chunks = sum(survey.chunks[session] for session in (survey.opened - survey.deleted) & self.tombstones.keys())
+        dropped = sum(not self.tombstones[session].records for session in survey.unfinished & self.tombstones.keys())
         return replace(copy, sessions=max(0, copy.sessions - dropped), chunks=max(0, copy.chunks - chunks))
 
     def _filter(self, piece: bytes, unfinished: frozenset[SessionId], *, is_moving: bool) -> _Rows:
@@ -232,12 +232,12 @@ class SnapshotRewriter:
         pieces = in_order(lambda name: self._fetch(snapshot.series, name), names)
         return {key: value for piece in pieces for key, value in rows_in(piece) if key.startswith(_MOVED_ROWS)}
 
-    def _last_rows(self, moved: Mapping[bytes, bytes], found: Survey) -> dict[bytes, bytes]:
+    def _last_rows(self, moved: Mapping[bytes, bytes], survey: Survey) -> dict[bytes, bytes]:
         """Return the session index without the deleted sessions, their deletions, and the records that these need."""
         rows = dict(moved)
-        for session in (found.opened - found.deleted) & self.tombstones.keys():
+        for session in (survey.opened - survey.deleted) & self.tombstones.keys():
             tombstone = self.tombstones[session]
-            if session not in found.closed:
+            if session not in survey.closed:
                 if not tombstone.records:
                     continue  # only the session index lists it, as deleted
                 rows.update(rows_in(tombstone.records))
@@ -245,14 +245,14 @@ class SnapshotRewriter:
                 rows[record_key(summaries.TABLE, (started, session))] = b""
             rows[record_key(DELETIONS, (session,))] = tombstone.deletion
         records = {key: value for key, value in rows.items() if not key.startswith(_MOVED_ROWS)}
-        return records | self._erase_index(rows, found)
+        return records | self._erase_index(rows, survey)
 
-    def _erase_index(self, rows: Mapping[bytes, bytes], found: Survey) -> dict[bytes, bytes]:
+    def _erase_index(self, rows: Mapping[bytes, bytes], survey: Survey) -> dict[bytes, bytes]:
         """Erase the annotations. Of the other tables, that needs only which deleted sessions are there and closed."""
         from node.sessions.deletions.snapshot_rows import erase_rows  # slow to import, and most backups do not need it
 
-        context = {record_key("manifests", (session,)): b"" for session in found.closed | found.deleted}
-        context |= {record_key("sessions", (session,)): self._openings.get(session, b"") for session in found.opened}
+        context = {record_key("manifests", (session,)): b"" for session in survey.closed | survey.deleted}
+        context |= {record_key("sessions", (session,)): self._openings.get(session, b"") for session in survey.opened}
         stored = (
             (key[len(RECORD) :], value)
             for key, value in (context | dict(rows)).items()
