@@ -9,6 +9,7 @@ The auditor's page (pipeline/proofs/page/cbor.mjs) reports the same decoding err
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 from consensus.errors import LucidError
@@ -92,13 +93,13 @@ def _encode_text(value: str) -> bytes:
 
 def _encode(value: Value, out: list[bytes], depth: int) -> None:
     match value:
+        case bytes():
+            out.append(_head(0x40, len(value)))
+            out.append(value)
         case bool():
             out.append(_TRUE if value else _FALSE)
         case int():
             out.append(_encode_int(value))
-        case bytes():
-            out.append(_head(0x40, len(value)))
-            out.append(value)
         case str():
             out.append(_encode_text(value))
         case None:
@@ -122,6 +123,7 @@ def _encode(value: Value, out: list[bytes], depth: int) -> None:
             raise MalformedError(f"cannot encode a {type(value).__name__}")
 
 
+@lru_cache(maxsize=1024, typed=True)
 def _encode_key(key: object) -> bytes:
     match key:
         case bool():
@@ -165,7 +167,15 @@ def _span(data: bytes, at: int, size: int) -> bytes:
 def _decode(data: bytes, at: int, depth: int) -> tuple[Value, int]:
     if at >= len(data):
         raise MalformedError("the data ends where a value was due")
-    return _DECODERS[data[at] >> 5](data, at, depth)
+    first = data[at]
+    # Most values are small integers, short names, digests and signatures, so valid ones are decoded without a call.
+    if first < 24:
+        return first, at + 1
+    if first == 0x58 and at + 1 < len(data) and at + 26 <= (end := at + 2 + data[at + 1]) <= len(data):
+        return bytes(data[at + 2 : end]), end
+    if 0x60 <= first < 0x78 and (end := at + 1 + first - 0x60) <= len(data) and (text := data[at + 1 : end]).isascii():
+        return text.decode(), end
+    return _DECODERS[first >> 5](data, at, depth)
 
 
 def _decode_unsigned(data: bytes, at: int, _depth: int) -> tuple[Value, int]:

@@ -19,9 +19,10 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
+from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, Network, NodeId
 from consensus.merkle import SEGMENT, included, prove_all
-from consensus.records import Between, Most, Size, pack, unpack
+from consensus.records import Between, Most, Size, pack
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import domain
 
@@ -106,7 +107,7 @@ def read_deposit(data: bytes, network: Network) -> Deposit:
     """
     if len(data) > DEPOSIT_BYTES_MAX:
         raise MalformedError("the chunk's replica description (deposit) is too long")
-    deposit = unpack(Deposit, data)
+    deposit = unpack_flat(Deposit, data)
     if deposit.network != network:
         raise MalformedError("the chunk's replica description (deposit) is for another network")
     if len(set(deposit.roots)) != REPLICAS:
@@ -118,7 +119,7 @@ def read_receipt(data: bytes, network: Network) -> Receipt:
     """Decode a receipt. Raise MalformedError unless it is for this network and covers at least one slot."""
     if len(data) > RECEIPT_BYTES_MAX:
         raise MalformedError("storage receipt is too long")
-    receipt = unpack(Receipt, data)
+    receipt = unpack_flat(Receipt, data)
     if receipt.network != network:
         raise MalformedError("storage receipt is for another network")
     if receipt.since >= receipt.until:

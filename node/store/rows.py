@@ -24,6 +24,8 @@ KEY_BYTES_MAX: Final = 511
 _INTEGER = 5
 _BYTES = 6
 _TEXT = 7
+_BYTES_TAG: Final = bytes((_BYTES,))
+_TEXT_TAG: Final = bytes((_TEXT,))
 _ABOVE: Final = b"\xff"
 """Sorts after the first byte of every component."""
 
@@ -33,19 +35,19 @@ def encode(key: Key) -> bytes:
 
     Raises ValueError for an integer out of range, and TypeError for a component of another type.
     """
-    parts = bytearray()
+    parts = b""
     for part in key:
-        if isinstance(part, int) and not isinstance(part, bool):
+        if isinstance(part, str):
+            parts += _TEXT_TAG + part.encode().replace(b"\0", b"\0\xff") + b"\0\0"
+        elif isinstance(part, bytes):
+            parts += _BYTES_TAG + part.replace(b"\0", b"\0\xff") + b"\0\0"
+        elif isinstance(part, int) and not isinstance(part, bool):
             if not 0 <= part < 1 << 64:
                 raise ValueError(f"{part} cannot be part of a key: integers are 0 to 2⁶⁴−1")
             parts += b"%c%b" % (_INTEGER, part.to_bytes(8, "big"))
-        elif isinstance(part, bytes):
-            parts += b"%c%b\0\0" % (_BYTES, part.replace(b"\0", b"\0\xff"))
-        elif isinstance(part, str):
-            parts += b"%c%b\0\0" % (_TEXT, part.encode().replace(b"\0", b"\0\xff"))
         else:
             raise TypeError(f"{part!r} cannot be part of a key: its components are integers, text and bytes")
-    return bytes(parts)
+    return parts
 
 
 def decode(encoded: bytes) -> Key:

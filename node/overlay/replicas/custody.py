@@ -30,9 +30,9 @@ class Signs(Protocol):
         """Sign a message in the domain `name`."""
 
 
-def _name(receipt: deposits.Receipt, signed: SignedReceipt) -> Digest:
+def _name(network: Network, signed: SignedReceipt) -> Digest:
     """Return `receipt_id(receipt)` without re-encoding the receipt, which would double the cost of loading a chunk."""
-    return digest("receipt", receipt.network, signed.packed)
+    return digest("receipt", network, signed.packed)
 
 
 class HolderState:
@@ -43,7 +43,7 @@ class HolderState:
         "judged",
         "live",
         "misses",
-        "name",
+        "network",
         "passed",
         "recall",
         "signed",
@@ -69,6 +69,11 @@ class HolderState:
         self.judged = True
         """Whether its placement has been checked. False while the required registry is unknown."""
 
+    @property
+    def name(self) -> Digest:
+        """The ID of its receipt. Only challenges need it, so it is not computed when a record is loaded."""
+        return _name(self.network, self.signed)
+
     def has_passed_since(self, moment: int) -> bool:
         """Return whether the node is a holder and passed our challenge since `moment`, ignoring restart grace."""
         return self.live and self.passed > self.watched and self.passed >= moment
@@ -79,7 +84,7 @@ class HolderState:
 
     def renew(self, receipt: deposits.Receipt, signed: SignedReceipt) -> None:
         """Set the receipt that the node signed for its replica."""
-        self.name = _name(receipt, signed)
+        self.network = receipt.network
         self.since = receipt.since
         self.until = receipt.until
         self.signed = signed
@@ -162,8 +167,9 @@ class Custody:
 
     def take_receipt(self, receipt: deposits.Receipt, signed: SignedReceipt) -> None:
         """Set the receipt that this node signed for its own replica of the chunk."""
-        self.before = self.name or _name(receipt, signed)
-        self.mine, self.name, self.signed = receipt.j, _name(receipt, signed), signed
+        name = _name(receipt.network, signed)
+        self.before = self.name or name
+        self.mine, self.name, self.signed = receipt.j, name, signed
         self.since, self.until = receipt.since, receipt.until
 
     def update_ring(self, me: NodeId) -> None:
@@ -229,7 +235,7 @@ class CustodyRow(NamedTuple):
         return custody
 
 
-def read_row(data: bytes, network: Network) -> CustodyRow:
+def read_row(data: bytes, network: Network, *, with_others: bool = True) -> CustodyRow:
     """Decode the stored record of a chunk that this node owns or holds. Raises MalformedError if it is damaged."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), bool(owned), own, list(holders), list(copying)]:
@@ -245,7 +251,7 @@ def read_row(data: bytes, network: Network) -> CustodyRow:
         case _:
             raise MalformedError("this node's receipt in a chunk's stored replication record is invalid")
     others: list[tuple[deposits.Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
-    for item in holders:
+    for item in holders if with_others else ():
         match item:
             case [bytes(receipt), bytes(signed), bool(live)]:
                 others.append((deposits.read_receipt(receipt, network), SignedReceipt(receipt, signed), live, None))

@@ -132,10 +132,12 @@ def is_owned(row: bytes) -> bool:
     return read_fields(row)[3:4] == [True]
 
 
-def load_custody(row: bytes | None, me: NodeId, network: Network, now: Millis) -> Custody | None:
+def load_custody(
+    row: bytes | None, me: NodeId, network: Network, now: Millis, *, with_others: bool = True
+) -> Custody | None:
     """Parse a stored chunk record; None if it is missing or damaged, in which case other nodes repair the chunk."""
     try:
-        return None if row is None else read_row(row, network).restore(me, now)
+        return None if row is None else read_row(row, network, with_others=with_others).restore(me, now)
     except MalformedError:
         return None
 

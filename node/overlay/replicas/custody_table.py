@@ -94,10 +94,15 @@ class CustodyTable(Mapping[Digest, Custody]):
     def __len__(self) -> int:
         return self.totals.chunks
 
-    def peek(self, chunk: Digest) -> Custody | None:
-        """Return a chunk's record for reading only, without keeping it in memory."""
+    def peek(self, chunk: Digest, *, with_others: bool = True) -> Custody | None:
+        """Return a chunk's record for reading only, without keeping it in memory.
+
+        Without `with_others` it may lack the other holders, whose receipts are half of the decoding.
+        """
         custody = self.watched.get(chunk) or self._cached.get(chunk)
-        return custody or load_custody(self.rows.get(TABLE, ("at", chunk)), self._me, self._network, self.now)
+        return custody or load_custody(
+            self.rows.get(TABLE, ("at", chunk)), self._me, self._network, self.now, with_others=with_others
+        )
 
     @property
     def is_partial(self) -> bool:
@@ -161,8 +166,9 @@ class CustodyTable(Mapping[Digest, Custody]):
             if size > 0:
                 self.owner_bytes[owner] = size
             actions += self.rows.put(HOLDINGS, ("owner", owner), encode([size]) if size > 0 else None)
-        self.totals = self.totals.replacing(old.totals, new.totals)
-        actions += self.rows.put(HOLDINGS, TOTALS, encode(self.totals))
+        if old.totals != new.totals:
+            self.totals = self.totals.replacing(old.totals, new.totals)
+            actions += self.rows.put(HOLDINGS, TOTALS, encode(self.totals))
         if custody.owned and old.copies != new.copies:
             actions.append(Noted(CopiesChanged(chunk)))
         return actions

@@ -60,7 +60,7 @@ class Inventory:
 
     def deposit(self, chunk: Digest) -> Deposit | None:
         """Return the owner's storage request (deposit) for a chunk, or None if this node neither owns nor holds it."""
-        custody = self._custodies.peek(chunk)
+        custody = self._custodies.peek(chunk, with_others=False)
         return None if custody is None else custody.deposit
 
     def holders(self, chunk: Digest) -> tuple[NodeId, ...]:
@@ -80,7 +80,7 @@ class Inventory:
         return None if holding is None else holding.j
 
     def copies(self, chunk: Digest) -> int | None:
-        """Count the live holders of a chunk, at a fifth of the cost of `holders`; None if the chunk is unknown."""
+        """Count the live holders of a chunk, more cheaply than `holders`; None if the chunk is unknown."""
         row = self._custodies.rows.get(TABLE, ("at", chunk))
         try:
             return None if row is None else live_holders(row)
@@ -92,6 +92,11 @@ class Inventory:
         custody = self._custodies.peek(chunk)
         holders = {} if custody is None else custody.holders
         return [(node, holders[node].j) for node in sorted(holders, key=lambda node: not holders[node].live)]
+
+    def live_replicas(self, chunk: Digest) -> dict[NodeId, int]:
+        """Return the other live holders of a chunk, each with its replica."""
+        custody = self._custodies.peek(chunk)
+        return {} if custody is None else {node: held.j for node, held in custody.holders.items() if held.live}
 
     def candidates(self, order: Place) -> list[tuple[NodeId, int]]:
         """Return the possible holders and replicas of our chunk: recorded ones, then all nodes by likelihood."""
@@ -177,7 +182,7 @@ class Inventory:
         return [signed for signed in listed if signed is not None], bytes(rows[-1][0][1]) if rows else b""  # type: ignore[arg-type]
 
     def _signed(self, chunk: Digest) -> SignedCustody | None:
-        custody = self._custodies.peek(chunk)
+        custody = self._custodies.peek(chunk, with_others=False)
         receipt = None if custody is None else self._receipt_of(custody)
         return None if custody is None or receipt is None else SignedCustody(custody.packed, custody.signature, receipt)
 

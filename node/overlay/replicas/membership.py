@@ -164,20 +164,21 @@ class Membership:
         adopted = 0
         for listed in order.replicas:
             try:
-                deposit, receipt = self._check(order.holder, listed)
+                receipt = read_receipt(listed.receipt.packed, self._network)
+                known = self._custodies.get(receipt.chunk)
+                deposit = self._check(order.holder, listed, receipt, known)
             except MalformedError as fault:
                 return [*actions, Noted(Rejected(order.holder, str(fault)))], None
-            if deposit.chunk in self._withdrawals:
+            is_kept = known is not None and known.owned  # a withdrawal removes the record
+            if not is_kept and deposit.chunk in self._withdrawals:
                 actions += self._withdrawals.on_receipts([listed.receipt])
-            elif recorded := self._adopt_one(now, deposit, receipt, listed):
+            elif recorded := self._adopt_one(now, known, deposit, receipt, listed):
                 actions += recorded
                 adopted += 1
         return actions, adopted
 
-    def _check(self, holder: NodeId, listed: SignedCustody) -> tuple[Deposit, Receipt]:
-        """Verify and return our signed storage request and a node's receipt for it. Raises MalformedError."""
-        receipt = read_receipt(listed.receipt.packed, self._network)
-        known = self._custodies.get(receipt.chunk)
+    def _check(self, holder: NodeId, listed: SignedCustody, receipt: Receipt, known: Custody | None) -> Deposit:
+        """Verify our signed storage request and a node's receipt, and return the request. Raises MalformedError."""
         if known is not None and known.owned and (known.packed, known.signature) == (listed.deposit, listed.signature):
             deposit = known.deposit
         else:
@@ -191,12 +192,13 @@ class Membership:
         fault = discrepancy(receipt, deposit, receipt.since, receipt_rules.span(self._limits, receipt, 0)[1])
         if fault is not None or receipt.holder != holder or not self._is_signed(receipt, listed.receipt):
             raise MalformedError(fault or "a storage node listed a replica without a valid receipt of its own")
-        return deposit, receipt
+        return deposit
 
-    def _adopt_one(self, now: Millis, deposit: Deposit, receipt: Receipt, listed: SignedCustody) -> list[Action]:
+    def _adopt_one(
+        self, now: Millis, custody: Custody | None, deposit: Deposit, receipt: Receipt, listed: SignedCustody
+    ) -> list[Action]:
         """Record that a node stores a replica of our chunk. Return no actions if there is nothing to record."""
         chunk = deposit.chunk
-        custody = self._custodies.get(deposit.chunk)
         if custody is None:
             custody = Custody(deposit, listed.deposit, listed.signature, owned=True)
             self._custodies.add(custody, now)

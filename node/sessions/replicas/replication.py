@@ -17,6 +17,7 @@ import trio
 
 from consensus.calendar import Timeline
 from consensus.encoding import MalformedError
+from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from consensus.replicas.deposits import replica_key
@@ -131,7 +132,7 @@ class Replication:
         """Return the placements of a session's published metadata archive and of its parts."""
         if (row := self._store.peek(DOSSIERS, (session,))) is None:
             return []
-        filed = unpack(Placement, row)
+        filed = unpack_flat(Placement, row)
         return [filed, *filter(None, map(self.seeded_placement, files_of(self._store, filed.chunk)[1:]))]
 
     def notify_sealed(self, session: SessionId) -> None:
@@ -146,7 +147,7 @@ class Replication:
     def placement(self, chunk: Digest) -> Placement | None:
         """Return a chunk's replication record, whether or not its storage nodes have been selected."""
         value = self._store.peek(PLACEMENTS, (chunk,))
-        return None if value is None else unpack(Placement, value)
+        return None if value is None else unpack_flat(Placement, value)
 
     def seeded_placement(self, chunk: Digest) -> Placement | None:
         """Return a chunk's replication record if the seed that selects its storage nodes is known."""
