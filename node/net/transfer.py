@@ -10,8 +10,8 @@ Source: docs/architecture.md.
 """
 
 import random
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
@@ -27,6 +27,10 @@ PROTOCOL: Final = "/lucid/replica/1"
 STREAMS_A_PEER: Final = 8
 PIECE_BYTES: Final = 128 << 10
 """The unit of disk reads and stream writes. It is below the 256 KB that may be in flight."""
+BATCH_REPLICAS: Final = 128
+"""The requests that are sent before any response is read. They fit into a stream's window."""
+JOINED_BYTES: Final = 8 << 10
+"""Smaller writes wait for the responses to requests that have already arrived."""
 IDLE_S: Final = 60
 """Idle timeout for a stream, because Tor does not report dead connections."""
 PAUSE_S: Final = (1.0, 30.0)
@@ -78,32 +82,71 @@ class TransferProtocolError(LucidError):
     """A peer violated the transfer protocol."""
 
 
-async def _write(stream: PeerStream, record: object) -> None:
+def _frame(record: object) -> bytes:
     data = pack(record)
-    await stream.write(len(data).to_bytes(2, "big") + data)
+    return len(data).to_bytes(2, "big") + data
+
+
+async def _read_some(stream: PeerStream, most: int) -> bytes:
+    with trio.move_on_after(IDLE_S):
+        return await stream.read(most)
+    raise PeerUnreachableError(f"no data received for {IDLE_S} s")
 
 
 async def read_exactly(stream: PeerStream, count: int) -> bytes:
     """Read `count` bytes, or fewer at end of stream."""
     parts = bytearray()
     while len(parts) < count:
-        with trio.move_on_after(IDLE_S) as waited:
-            part = await stream.read(count - len(parts))
-        if waited.cancelled_caught:
-            raise PeerUnreachableError(f"no data received for {IDLE_S} s")
+        part = await _read_some(stream, count - len(parts))
         if not part:
             break
         parts += part
     return bytes(parts)
 
 
-async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
+class _Buffered:
+    """A stream that reads ahead and joins small writes, so that a batch needs few packets and task switches."""
+
+    def __init__(self, stream: PeerStream) -> None:
+        self._stream = stream
+        self._unread = bytearray()
+        self._unsent = b""
+
+    async def read(self, count: int) -> bytes:
+        """Read `count` bytes, or fewer at end of stream. Everything written is sent before waiting for the peer."""
+        while len(self._unread) < count:
+            await self.flush()
+            part = await _read_some(self._stream, PIECE_BYTES)
+            if not part:
+                break
+            self._unread += part
+        data = bytes(self._unread[:count])
+        del self._unread[:count]
+        return data
+
+    async def write(self, data: bytes) -> None:
+        """Queue data, and send it once enough has accumulated."""
+        self._unsent += data
+        if len(self._unsent) >= JOINED_BYTES:
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Send the queued data. Raises PeerUnreachableError."""
+        data, self._unsent = self._unsent, b""
+        if data:
+            with trio.move_on_after(IDLE_S) as waited:
+                await self._stream.write(data)
+            if waited.cancelled_caught:
+                raise PeerUnreachableError(f"the peer has read nothing for {IDLE_S} s")
+
+
+async def _read(stream: _Buffered, kind: type[_Record]) -> _Record | None:
     """Read the next record, or None at end of stream. Raises TransferProtocolError or PeerUnreachableError."""
-    head = await read_exactly(stream, 2)
+    head = await stream.read(2)
     if not head:
         return None
     length = int.from_bytes(head, "big")
-    data = await read_exactly(stream, length)
+    data = await stream.read(length)
     if len(head) < 2 or len(data) < length:
         raise TransferProtocolError("the replica transfer ended in the middle of a request or response header")
     try:
@@ -114,29 +157,37 @@ async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
 
 async def serve(stream: PeerStream, find: Find) -> None:
     """Answer requests on one stream until it ends. An error closes only this stream."""
+    buffered = _Buffered(stream)
     try:
-        while (ask := await _read(stream, Ask)) is not None:
-            source = find(stream.peer, ask.chunk, ask.root)
-            if source is None or ask.offset > source.size:
-                await _write(stream, Give(0, "nothing under that root is for you"))
-                continue
-            await _write(stream, Give(source.size, ""))
-            at = ask.offset
-            end = min(source.size, ask.offset + ask.most)
-            while at < end:
-                piece = await source.read(at, min(PIECE_BYTES, end - at))
-                if not piece:
-                    return  # the replica has shrunk; the client sees the stream end early
-                with trio.move_on_after(IDLE_S) as waited:
-                    await stream.write(piece)
-                if waited.cancelled_caught:
-                    return
-                at += len(piece)
-    except (TransferProtocolError, PeerUnreachableError, OSError, KeyError):
+        with suppress(TransferProtocolError, OSError, KeyError):
+            await _answer(buffered, stream.peer, find)
+        await buffered.flush()
+    except PeerUnreachableError:
         return
     finally:
-        with trio.CancelScope(shield=True), trio.move_on_after(1):
-            await stream.aclose()
+        await _close(stream)
+
+
+async def _answer(stream: _Buffered, peer: NodeId, find: Find) -> None:
+    while (ask := await _read(stream, Ask)) is not None:
+        source = find(peer, ask.chunk, ask.root)
+        if source is None or ask.offset > source.size:
+            await stream.write(_frame(Give(0, "nothing under that root is for you")))
+            continue
+        await stream.write(_frame(Give(source.size, "")))
+        at = ask.offset
+        end = min(source.size, ask.offset + ask.most)
+        while at < end:
+            piece = await source.read(at, min(PIECE_BYTES, end - at))
+            if not piece:
+                return  # the replica has shrunk; the client sees the stream end early
+            await stream.write(piece)
+            at += len(piece)
+
+
+async def _close(stream: PeerStream) -> None:
+    with trio.CancelScope(shield=True), trio.move_on_after(1):
+        await stream.aclose()
 
 
 async def pieces(
@@ -150,9 +201,10 @@ async def pieces(
     stream = await swarm.open_stream(peer, PROTOCOL)
     try:
         on_open()
-        await _write(stream, Ask(what.chunk, what.root, offset, most))
+        buffered = _Buffered(stream)
+        await buffered.write(_frame(Ask(what.chunk, what.root, offset, most)))
         try:
-            given = await _read(stream, Give)
+            given = await _read(buffered, Give)
         except TransferProtocolError as error:
             raise PeerRejectedError(str(error)) from error
         if given is None:
@@ -163,14 +215,36 @@ async def pieces(
             )
         left = min(most, what.size - offset)
         while left:
-            piece = await read_exactly(stream, min(left, PIECE_BYTES))
+            piece = await buffered.read(min(left, PIECE_BYTES))
             if not piece:
                 raise PeerUnreachableError(f"the transfer was interrupted with {left} bytes remaining")
             left -= len(piece)
             yield piece
     finally:
-        with trio.CancelScope(shield=True), trio.move_on_after(1):
-            await stream.aclose()
+        await _close(stream)
+
+
+async def fetch_batch(swarm: Swarm, peer: NodeId, wanted: Sequence[Replica], within_s: float) -> list[bytes | None]:
+    """Request up to BATCH_REPLICAS whole replicas at once, and return them in order, unverified.
+
+    One that the peer refuses or has in another size is None. The list ends early if the peer fails or time runs out.
+    """
+    replicas: list[bytes | None] = []
+    with trio.move_on_after(within_s), suppress(PeerUnreachableError, PeerRejectedError, TransferProtocolError):
+        stream = await swarm.open_stream(peer, PROTOCOL)
+        try:
+            buffered = _Buffered(stream)
+            await buffered.write(b"".join(_frame(Ask(what.chunk, what.root, 0, what.size)) for what in wanted))
+            for what in wanted:
+                if (given := await _read(buffered, Give)) is None:
+                    break
+                size = 0 if given.refusal else min(given.size, what.size)
+                if len(data := await buffered.read(size)) < size:
+                    break
+                replicas.append(None if given.refusal or given.size != what.size else data)
+        finally:
+            await _close(stream)
+    return replicas
 
 
 async def fetch(

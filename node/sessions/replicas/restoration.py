@@ -7,17 +7,19 @@ The daemon restores records automatically whenever it learns of any; chunks are 
 surveys every storage node in the peer directory. See docs/architecture.md.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
 from typing import Final, TypeVar
 
 import trio
 
 from consensus.encoding import MalformedError
+from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, NodeId, SessionId
-from consensus.records import pack, unpack
+from consensus.records import pack
 from node.log import EventLog
 from node.net.host import Host
 from node.overlay.feeds.entries import LogName
@@ -47,6 +49,12 @@ RETRY_S: Final = 15.0
 """The initial delay before a failed fetch is retried; it doubles up to an hour."""
 PROBED: Final = 8
 """The number of peers that a node without chunks surveys automatically. If any holds replicas, all are surveyed."""
+WINDOW_FILES: Final = 16_384
+"""The files that are grouped by storage node at a time. More need fewer dials, and about 1.5 kB of memory each."""
+
+Rows = list[Put | Delete]
+SessionChunks = dict[Digest, Placement | None]
+"""A session's chunks, each with its placement if it has one."""
 
 
 @dataclass(slots=True)
@@ -66,6 +74,11 @@ class RestoreProgress:
     deleted: int = 0
     reason: str = ""
     """Why the last chunk could not be fetched."""
+
+    def count_chunk(self, size: int) -> None:
+        """Count a chunk that has been fetched and stored."""
+        self.chunks += 1
+        self.fetched_bytes += size
 
 
 class Restoration:
@@ -168,6 +181,8 @@ class Restoration:
             await self._read_log()
             await self.reader.read_own_pages()
             self.unrestored = sum([1 async for _ in self._pointers()])
+            with _disk_errors():
+                await self._restore_small_archives(progress)
             await _in_parallel(self._pointers(), lambda pointers: self._restore_session(pointers, progress))
             self.unrestored = sum([1 async for _ in self._pointers()])
 
@@ -177,7 +192,7 @@ class Restoration:
         carried = list[Placement]()
         while True:
             rows = self._store.peek_rows(CATALOG, ("unrestored",), after, 256)
-            pointers = [*carried, *(unpack(Placement, row) for _, row in rows)]
+            pointers = [*carried, *(unpack_flat(Placement, row) for _, row in rows)]
             groups = [[*group] for _, group in groupby(pointers, key=lambda placement: placement.session)]
             carried = groups.pop() if rows else []  # its other pointers may be on the next page
             for group in groups:
@@ -187,26 +202,61 @@ class Restoration:
             after = rows[-1][0]
             await trio.lowlevel.checkpoint()
 
-    async def _restore_session(self, pointers: Sequence[Placement], progress: RestoreProgress) -> None:
-        session = pointers[0].session
-        done = [Delete(CATALOG, ("unrestored", session, pointer.chunk)) for pointer in pointers]
-        editions = [edition_row(session, pointer.chunk) for pointer in pointers]
+    async def _restore_small_archives(self, progress: RestoreProgress) -> None:
+        """Restore in batches the sessions whose newest metadata archive is one small file."""
+        window: dict[Placement, list[Placement]] = {}
+        on_batch = partial(self._store_archives, window, progress)
+        async for pointers in self._pointers():
+            window[pointers[0]] = pointers
+            if len(window) == WINDOW_FILES:
+                await self._restore.fetch_small(window, on_batch)
+                window.clear()
+        await self._restore.fetch_small(window, on_batch)
+
+    async def _store_archives(
+        self,
+        pointers: Mapping[Placement, Sequence[Placement]],
+        progress: RestoreProgress,
+        files: Sequence[tuple[Placement, bytes]],
+    ) -> None:
+        """Store metadata archives and commit their records together. `_restore_session` handles any that is skipped."""
+        sessions: dict[SessionId, Rows] = {}
+        for pointer, sealed in files:
+            await trio.lowlevel.checkpoint()
+            session = pointer.session
+            if await self._is_deleted(session) or self._store.peek("sessions", (session,)) is not None:
+                continue
+            secret = self._library.secrets.session_secret(pointer.generation, session)
+            with suppress(MalformedError):
+                if not metadata_archive_parts.open_index(sealed, session, secret):
+                    archive = metadata_archive.unseal(sealed, session, secret)
+                    sessions[session] = [*_archive_rows(archive, pointer, ()), *_pointer_rows(pointers[pointer])]
+        if sessions:
+            await self._restore.save_absent(file for file in files if file[0].session in sessions)
+            await self._commit_sessions(sessions, progress)
+
+    async def _is_deleted(self, session: SessionId) -> bool:
         entry = await self._annotations.entry(session)
-        if self._store.peek("sessions", (session,)) is not None:
-            await self._store.commit([*done, *editions])
-        elif entry is not None and entry.deletion is not None and not entry.legal_hold:
-            await self._store.commit(done)
-        elif (fetched := await self._fetch_archive(pointers)) is None:
-            return
-        else:
-            with suppress(CommitConflictError):  # `recover` was quicker; the next pass removes the pointers
-                await self._store.commit([*fetched, *done, *editions])
+        return entry is not None and entry.deletion is not None and not entry.legal_hold
+
+    async def _commit_sessions(self, sessions: Mapping[SessionId, Rows], progress: RestoreProgress) -> None:
+        with suppress(CommitConflictError):  # `recover` was quicker; the pointers stay for the next pass
+            await self._store.commit([row for rows in sessions.values() for row in rows])
+            self.unrestored = max(0, self.unrestored - len(sessions))
+            for session, rows in sessions.items():
                 progress.sessions += 1
                 self.on_restored(session)
-                self._log.info(
-                    "session.restored", session=session, chunks=sum(row.table == "chunks" for row in fetched)
-                )
-        self.unrestored = max(0, self.unrestored - 1)
+                self._log.info("session.restored", session=session, chunks=sum(row.table == "chunks" for row in rows))
+
+    async def _restore_session(self, pointers: Sequence[Placement], progress: RestoreProgress) -> None:
+        session = pointers[0].session
+        is_deleted = await self._is_deleted(session)
+        is_here = self._store.peek("sessions", (session,)) is not None
+        if is_here or is_deleted:
+            await self._store.commit(_pointer_rows(pointers, keep_editions=is_here))
+            self.unrestored = max(0, self.unrestored - 1)
+        elif (fetched := await self._fetch_archive(pointers)) is not None:
+            await self._commit_sessions({session: [*fetched, *_pointer_rows(pointers)]}, progress)
 
     async def _fetch_archive(self, pointers: Sequence[Placement]) -> list[Put] | None:
         """Fetch and store the first available metadata archive, and return its session's rows.
@@ -227,12 +277,9 @@ class Restoration:
             except (ReplicaNotFoundError, MalformedError) as problem:
                 self._log.debug("session.missing", session=session, reason=problem)
                 continue
-            rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
             for file, sealed in zip((pointer, *parts), data, strict=True):
                 await self._restore.save(file.chunk, sealed)
-                rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
-            rows += [edition_row(session, part.chunk) for part in parts]
-            return [*rows, Put(DOSSIERS, (session,), pack(pointer))]
+            return _archive_rows(archive, pointer, parts)
         return None
 
     async def _file(self, placement: Placement, hints: Mapping[bytes, Holders]) -> bytes:
@@ -245,22 +292,28 @@ class Restoration:
 
     async def restore_chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
         """Fetch a session's missing or damaged chunks. Raises KeyError (unknown session), NoSpaceError, OSError."""
+        await self._fetch_chunks(session, await self._chunks_of(session), progress, read_moved=read_moved)
+
+    async def _chunks_of(self, session: SessionId) -> SessionChunks:
         kept = await load_one(self._store, session)
         if kept is None:
             raise KeyError(session)
+        return {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
+
+    def _has_deletion(self, session: SessionId) -> bool:
+        return self._store.peek(DELETIONS, (session,)) is not None
+
+    async def _fetch_chunks(
+        self, session: SessionId, placements: SessionChunks, progress: RestoreProgress, *, read_moved: bool = False
+    ) -> None:
         progress.checked += 1
-        if self._store.peek(DELETIONS, (session,)) is not None:
+        if self._has_deletion(session):
             progress.deleted += 1
             return
-
-        def count_chunk(size: int) -> None:
-            progress.chunks += 1
-            progress.fetched_bytes += size
-
-        placements = {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
         drawn = [placement for placement in placements.values() if placement is not None]
         reasons = [
-            str(failure) for failure in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)
+            str(failure)
+            for failure in await self._restore.fetch_missing(drawn, progress.count_chunk, read_moved=read_moved)
         ]
         reasons += [
             f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
@@ -276,19 +329,40 @@ class Restoration:
 
     async def restore_all_chunks(self, progress: RestoreProgress) -> None:
         """Fetch the missing and damaged chunks of all sessions, the newest first. Raises NoSpaceError, OSError."""
+        window: dict[SessionId, SessionChunks] = {}
+        files = 0
+        async for key, _ in self._store.scan(summaries.TABLE, reverse=True):
+            session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
+            with _reporting_damage(session, progress):
+                window[session] = await self._chunks_of(session)
+                files += 1 + len(window[session])
+            if files >= WINDOW_FILES:
+                await self._restore_window(window, progress)
+                window, files = {}, 0
+        await self._restore_window(window, progress)
 
-        async def restore_one(row: tuple[tuple[int | str | bytes, ...], bytes]) -> None:
-            session = SessionId(bytes(row[0][1]))  # type: ignore[arg-type]
-            try:
-                await self.restore_chunks(session, progress)
-            except (MalformedError, KeyError):
-                progress.incomplete += 1
-                progress.reason = (
-                    f"the records of session {session.hex()[:12]} are damaged: "
-                    "`lucid-node verify SESSION` shows details"
-                )
+    async def _restore_window(self, window: Mapping[SessionId, SessionChunks], progress: RestoreProgress) -> None:
+        """Fetch the small chunks of some sessions in batches, and then check and fetch the rest session by session."""
 
-        await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)
+        async def store(files: Sequence[tuple[Placement, bytes]]) -> None:
+            wanted = [file for file in files if not self._has_deletion(file[0].session)]
+            await self._restore.save_absent(wanted)
+            for placement, _ in wanted:
+                progress.count_chunk(placement.size)
+                window.get(placement.session, {}).pop(placement.chunk, None)
+
+        async def finish(remaining: Iterator[SessionId]) -> None:
+            for session in remaining:
+                with _reporting_damage(session, progress):
+                    await self._fetch_chunks(session, window[session], progress)
+
+        kept = [chunks for session, chunks in window.items() if not self._has_deletion(session)]
+        sessions = iter(window)
+        with _disk_errors():
+            await self._restore.fetch_small([one for chunks in kept for one in filter(None, chunks.values())], store)
+            async with trio.open_nursery() as nursery:
+                for _ in range(AT_ONCE):
+                    nursery.start_soon(finish, sessions)
 
     async def count_unindexed(self) -> int:
         """Count the chunks that storage nodes keep for this owner and that belong to no session in the index."""
@@ -318,6 +392,35 @@ class Restoration:
         return not is_known and bool(self._inventory.copies(chunk))
 
 
+def _archive_rows(archive: metadata_archive.Dossier, pointer: Placement, parts: Sequence[Placement]) -> list[Put]:
+    """Return the rows of a session and of the files of its metadata archive."""
+    session = pointer.session
+    rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+    for file in (pointer, *parts):
+        rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
+    rows += [edition_row(session, part.chunk) for part in parts]
+    return [*rows, Put(DOSSIERS, (session,), pack(pointer))]
+
+
+def _pointer_rows(pointers: Sequence[Placement], *, keep_editions: bool = True) -> Rows:
+    """Return the changes that take a session off the list of unrestored ones."""
+    rows: Rows = [Delete(CATALOG, ("unrestored", pointer.session, pointer.chunk)) for pointer in pointers]
+    if keep_editions:
+        rows += [edition_row(pointer.session, pointer.chunk) for pointer in pointers]
+    return rows
+
+
+@contextmanager
+def _reporting_damage(session: SessionId, progress: RestoreProgress) -> Iterator[None]:
+    try:
+        yield
+    except (MalformedError, KeyError):
+        progress.incomplete += 1
+        progress.reason = (
+            f"the records of session {session.hex()[:12]} are damaged: `lucid-node verify SESSION` shows details"
+        )
+
+
 async def _in_parallel(items: AsyncIterator[T], work: Callable[[T], Awaitable[None]]) -> None:
     """Work on AT_ONCE items at a time. A full or failing disk ends it with that error."""
     slots = trio.Semaphore(AT_ONCE)
@@ -328,11 +431,18 @@ async def _in_parallel(items: AsyncIterator[T], work: Callable[[T], Awaitable[No
         finally:
             slots.release()
 
-    try:
+    with _disk_errors():
         async with trio.open_nursery() as nursery:
             async for item in items:
                 await slots.acquire()
                 nursery.start_soon(run, item)
+
+
+@contextmanager
+def _disk_errors() -> Iterator[None]:
+    """Raise the error of a full or failing disk by itself, however many tasks have met it."""
+    try:
+        yield
     except* (NoSpaceError, OSError) as group:
         failure = cause(group)
     else:

@@ -8,6 +8,7 @@ asked for the whole chunk. See docs/protocol.md §4 and docs/architecture.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import groupby
 from typing import Final, NamedTuple
 
 import trio
@@ -27,6 +28,7 @@ from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.replicas.placement import Placement
+from node.sessions.replicas.small_files import SMALL_BYTES, BatchDownload, OnBatch, SmallFile
 from node.sessions.replicas.survey import Survey
 from node.store import Store
 from node.store.chunks.files import ChunkFiles
@@ -119,10 +121,13 @@ class ReplicaFetcher:
             alone = await gather(self._swarm, sought.order.size, [source], 1)
             if alone is not None and sought.is_intact(alone):
                 for node in corrupt:
-                    self._host.submit(RejectReplica(sought.order.chunk, node))
+                    self._reject(sought.order.chunk, node)
                 return bytes(alone)
             corrupt += [] if alone is None else [source.node]
         return None
+
+    def _reject(self, chunk: Digest, node: NodeId) -> None:
+        self._host.submit(RejectReplica(chunk, node))
 
     def _source(self, sought: FetchTarget, node: NodeId, j: int) -> Source:
         order = sought.order
@@ -145,12 +150,28 @@ class ReplicaFetcher:
 
     async def chunk(self, placement: Placement, hints: Holders = ()) -> bytes:
         """Fetch the sealed file that `placement` describes from its storage nodes; raises ReplicaNotFoundError."""
-        secret = replica_secret(
-            self._secrets.session_secret(placement.generation, placement.session), placement.session
-        )
+        secret = self._secret(placement.generation, placement.session)
         return await self.fetch(
             FetchTarget(placement.order(), secret, lambda data: _digest(data) == placement.chunk, hints)
         )
+
+    def _secret(self, generation: int, session: SessionId) -> bytes:
+        return replica_secret(self._secrets.session_secret(generation, session), session)
+
+    async def fetch_small(self, placements: Iterable[Placement], on_batch: OnBatch) -> None:
+        """Fetch in batches those files that are small, absent, and readily available from a recorded storage node."""
+        files = list[SmallFile]()
+        for key, group in groupby(placements, key=lambda placement: (placement.generation, placement.session)):
+            if absent := [one for one in group if one.size <= SMALL_BYTES and not self._chunks.has(one.chunk)]:
+                secret = self._secret(*key)
+                files += [SmallFile(one, secret, self._inventory.live_replicas(one.chunk)) for one in absent]
+            await trio.lowlevel.checkpoint()
+        await BatchDownload(self._swarm, self._slots, self._connected, self._reject, on_batch).run(files, AT_ONCE)
+
+    async def save_absent(self, files: Iterable[tuple[Placement, bytes]]) -> None:
+        """Store verified files that were not on this disk. Raises NoSpaceError, OSError."""
+        chunks = [(placement.chunk, memoryview(sealed)) for placement, sealed in files]
+        await trio.to_thread.run_sync(self._chunks.put_all, chunks)
 
     async def is_here(self, file: Digest, *, read_moved: bool = False) -> bool:
         """Return whether a file is on this disk and intact. One that was moved to `chunks_to` is read only if asked."""
@@ -179,7 +200,7 @@ class ReplicaFetcher:
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
     ) -> list[ReplicaNotFoundError]:
         """Fetch a session's missing or damaged files; return why any failed. Raises NoSpaceError, OSError."""
-        hints = await self.hints(placements[0].session) if placements else {}
+        hints: dict[bytes, list[tuple[NodeId, int]]] = {}
         failures: list[ReplicaNotFoundError] = []
         queue = iter(placements)
 
@@ -188,6 +209,8 @@ class ReplicaFetcher:
                 async with self._slots:
                     if await self.is_here(one.chunk, read_moved=read_moved):
                         continue
+                    if not hints:
+                        hints.update(await self.hints(one.session))
                     try:
                         sealed = await self.chunk(one, hints.get(one.chunk[:FILE_PREFIX], ()))
                     except ReplicaNotFoundError as failure:

@@ -16,7 +16,7 @@ import os
 import re
 import tempfile
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -77,22 +77,34 @@ class ChunkFiles:
         An existing file is rewritten only if its length differs, which means that it is damaged. `scrub` checks the
         content of the others.
         """
-        data = sealed.cast("B")
-        path = self.path(digest)
+        self.put_all([(digest, sealed)], reserve=reserve)
+
+    def put_all(self, chunks: Iterable[tuple[Digest, memoryview]], *, reserve: bool = False) -> None:
+        """Store chunks like `put`, syncing each directory once. If one fails, those before it are still durable."""
+        folders = set[Path]()
         with translate_disk_full(self._root):
-            with self._lock:
+            try:
+                for digest, sealed in chunks:
+                    path = self.path(digest)
+                    self._write_if_absent(path, sealed.cast("B"), reserve)
+                    folders.add(path.parent)
+            finally:
+                # Sync even if a file was present: the writer that renamed it may have died or not have synced yet.
+                for folder in folders:
+                    sync(folder)
+                    self._sync_directory_entry(folder)
+
+    def _write_if_absent(self, path: Path, data: memoryview, reserve: bool) -> None:
+        with self._lock:
+            if not path.parent.exists():
                 self._root.mkdir(mode=0o700, exist_ok=True)
-                present = file_size(path) == len(data)
-                if not path.parent.exists():
-                    path.parent.mkdir(mode=0o700)
-                    self._folders.discard(path.parent)
-            if not present:
-                with self._reserve_space(len(data), reserve):
-                    self._write(path, data)
-                self.changes += 1
-            # Sync even if the file was present: the writer that renamed it may have died or not reached this line yet.
-            sync(path.parent)
-            self._sync_directory_entry(path.parent)
+                path.parent.mkdir(mode=0o700)
+                self._folders.discard(path.parent)
+            present = file_size(path) == len(data)
+        if not present:
+            with self._reserve_space(len(data), reserve):
+                self._write(path, data)
+            self.changes += 1
 
     def read(self, digest: Digest) -> bytes:
         """Return a chunk's bytes. Raises KeyError if it is absent, and OSError if the disk fails."""

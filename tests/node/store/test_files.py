@@ -12,6 +12,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.store.chunks.files import ChunkFiles, Damage
+from pipeline.stores import NoSpaceError
 
 ROOT = Path(__file__).parents[3]
 LENGTHS = [0, 1, 4095, 4096, 4097, 8191, 8192, 12_000_000, 12 * 1024 * 1024]
@@ -175,6 +176,15 @@ def test_chunk_is_synced_before_rename_and_directory_after(tmp_path: Path, monke
     shutil.rmtree(chunks.path(digest).parent)  # removed externally
     put(chunks, b"data")
     assert told == ["sync data", "rename", f"sync {folder}", "sync chunks", f"sync {tmp_path.name}"]
+
+
+def test_batch_syncs_each_directory_once_even_if_it_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced: list[tuple[str, int]] = []
+    monkeypatch.setattr("node.store.chunks.files.sync", lambda path: synced.append((path.name, len([*path.iterdir()]))))
+    names = [Digest(bytes.fromhex(start) * 16) for start in ("aa01", "bb01", "aa02", "cc01")]
+    with pytest.raises(NoSpaceError):
+        ChunkFiles(tmp_path / "chunks", quota_bytes=12).put_all((name, memoryview(b"data")) for name in names)
+    assert sorted(entry for entry in synced if len(entry[0]) == 2) == [("aa", 2), ("bb", 1)]
 
 
 def test_only_the_owner_can_read_chunks(tmp_path: Path) -> None:
