@@ -94,7 +94,8 @@ def with_directory(
     for node in signed:
         if len(known) >= CONTACTS_MAX:
             break
-        known.setdefault(node, MemberContact(node))
+        if node not in known:
+            known[node] = MemberContact(node)
     return _most_recent(_with_entry(contact, signed.get(contact.node)) for contact in known.values())
 
 

@@ -1,7 +1,7 @@
 """Hundreds of real daemons in one process, each with a store on disk and a loopback port, and with an adjustable clock.
 
 One process cannot carry the gossip, DHT traffic and mutual challenges of so many nodes. The storage nodes therefore
-only answer requests, and the test fills in their peer directories.
+only answer requests and keep no contacts, and the test fills in their peer directories.
 """
 
 import random
@@ -16,6 +16,7 @@ import trio
 from consensus.ids import Digest, NodeId
 from consensus.reasons import Acceptance
 from consensus.replicas.deposits import Segment, prove_segments
+from node.daemon.features.network_features import ContactsFeature
 from node.daemon.wiring import Daemon, build
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -111,6 +112,7 @@ async def holders_running(
         for open_home in homes:
             daemons.append(daemon := await _daemon(open_home, terms, log, ago_ms, AnsweringPeer))
             daemon.storage.tasks = dict  # it has no recordings of its own
+            daemon._features = [feature for feature in daemon._features if not isinstance(feature, ContactsFeature)]
             await nursery.start(daemon.run)
         for daemon in daemons:
             await awaited("entry in the directory", lambda daemon=daemon: daemon.peer.logs.directory.chain(daemon.me))
