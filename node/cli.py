@@ -53,7 +53,7 @@ COMMANDS: Final = {
         ("note", "add a note to a session", "library.label"),
         ("hold", "place or release a legal hold on a session", "library.label"),
         ("delete", "delete recordings, locally and on storage nodes", "library.delete"),
-        ("scrub", "check all stored chunks for corruption", "library.scrub"),
+        ("scrub", "check all sessions for damage, and repair them", "library.scrub"),
     ),
     "keys, backups and storage": (
         ("keys", "show, export, import, check or rotate keys", "storage.keys"),

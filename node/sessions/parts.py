@@ -33,7 +33,7 @@ class OnScrub(StrEnum):
     UNCHECKED = "not checked"
 
 
-class Part(NamedTuple):
+class SessionPart(NamedTuple):
     """Data that holds a session's content, describes it or proves it."""
 
     name: str
@@ -50,7 +50,7 @@ class Part(NamedTuple):
     """Whether other nodes of a network hold it."""
 
 
-CHUNKS: Final = Part(
+CHUNKS: Final = SessionPart(
     "recording and audit trail",
     OnDelete.REMOVED,
     InBackup.OBJECTS,
@@ -59,10 +59,10 @@ CHUNKS: Final = Part(
     paths=("chunks",),
     is_replicated=True,
 )
-JOURNALS: Final = Part(
+JOURNALS: Final = SessionPart(
     "journals", OnDelete.REMOVED, InBackup.SNAPSHOT, OnScrub.UNCHECKED, paths=("journals",), is_per_session=True
 )
-RECORDS: Final = Part(
+RECORDS: Final = SessionPart(
     "signed records",
     OnDelete.KEPT,
     InBackup.SNAPSHOT,
@@ -71,7 +71,7 @@ RECORDS: Final = Part(
     tables=("sessions", "chunks", "heads", "manifests", "deletions", "summaries", "written"),
     is_replicated=True,
 )
-ANCHORS: Final = Part(
+ANCHORS: Final = SessionPart(
     "anchors",
     OnDelete.KEPT,
     InBackup.SNAPSHOT,
@@ -80,7 +80,7 @@ ANCHORS: Final = Part(
     tables=("evidence",),
     is_replicated=True,
 )
-TIMESTAMPS: Final = Part(
+TIMESTAMPS: Final = SessionPart(
     "timestamps",
     OnDelete.REMOVED,
     InBackup.SNAPSHOT,
@@ -89,7 +89,7 @@ TIMESTAMPS: Final = Part(
     paths=("timestamps",),
     is_per_session=True,
 )
-ANNOTATIONS: Final = Part(
+ANNOTATIONS: Final = SessionPart(
     "labels, notes, bookmarks and holds",
     OnDelete.REMOVED,
     InBackup.SNAPSHOT,
@@ -97,7 +97,7 @@ ANNOTATIONS: Final = Part(
     tables=("index", "owed", "catalog", "holds"),
     is_replicated=True,
 )
-LOCATIONS: Final = Part(
+LOCATIONS: Final = SessionPart(
     "locations of chunks and replicas",
     OnDelete.REMOVED,
     InBackup.SNAPSHOT,
@@ -105,10 +105,10 @@ LOCATIONS: Final = Part(
     paths=("moved",),
     tables=("files", "placements", "dossiers", "deleting", "leaving"),
 )
-SEARCH_INDEX: Final = Part(
+SEARCH_INDEX: Final = SessionPart(
     "search index", OnDelete.REMOVED, InBackup.OMITTED, OnScrub.REBUILT, paths=("search",), is_per_session=True
 )
-WORKING_DATA: Final = Part(
+WORKING_DATA: Final = SessionPart(
     "caches, queues and the output of jobs",
     OnDelete.REMOVED,
     InBackup.OMITTED,
@@ -116,7 +116,9 @@ WORKING_DATA: Final = Part(
     paths=("jobs",),
     tables=("said", "logs", "standing", "surveyed", "due", "unknown", "commitments", "outbox"),
 )
-ADMIN_LOG: Final = Part("administrative log", OnDelete.KEPT, InBackup.SNAPSHOT, OnScrub.REPORTED, paths=("admin-log",))
+ADMIN_LOG: Final = SessionPart(
+    "administrative log", OnDelete.KEPT, InBackup.SNAPSHOT, OnScrub.REPORTED, paths=("admin-log",)
+)
 
 PARTS: Final = (
     CHUNKS,

@@ -56,7 +56,7 @@ def test_export_refuses_damaged_chunk(recorded: str, typed: Typed, home: Path, t
         ["--to", recipient],
     ):
         code, _, stderr = typed("export", recorded, *options, "--out", tmp_path / "proof.html")
-        assert (code, "lucid-node backup restore" in stderr, list(tmp_path.glob("proof*"))) == (1, True, [])
+        assert (code, "lucid-node scrub" in stderr, list(tmp_path.glob("proof*"))) == (1, True, [])
     assert typed("export", recorded, "--out", tmp_path / "proof.tar")[0] == 0, "the records are intact"
 
 

@@ -8,9 +8,7 @@ from node.exits import CommandError
 from node.sessions.calls import RESTORE, RestoreArguments
 from node.sessions.local import LocalSessions
 
-FROM_BACKUP: Final = (
-    "this node has not joined a network, so restore a backup made with --chunks: `lucid-node backup restore DIR`"
-)
+FROM_BACKUP: Final = "if you have a backup, connect it and run `lucid-node scrub`"
 
 
 def repair_session(local: LocalSessions, session: SessionId) -> str:

@@ -81,7 +81,7 @@ def test_unreachable_destination_is_not_reported_as_damage(
     (tmp_path / "copies").mkdir()
     assert typed("backup", "--to", tmp_path / "copies", "--chunks")[1]["sent"] > 300_000, "what is elsewhere as well"
     damaged.write_bytes(b"other")
-    assert typed("scrub")[0] == 1
+    assert typed("scrub", "--no-repair")[0] == 1
     assert typed("verify", recorded)[0] == 1
 
 
