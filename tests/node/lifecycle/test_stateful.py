@@ -1,0 +1,96 @@
+"""Whatever an owner does, protected sessions can be restored and played, and deleted ones cannot be found."""
+
+import re
+import tempfile
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from node.objectstore.backends import DirectoryObjectStore
+from tests.node.backup.machines import Machine
+from tests.node.backup.servers import KEYS, bucket, rclone
+from tests.node.lifecycle.model import ACTIONS, Owner
+
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture
+def new_owner(tmp_path, capsys, monkeypatch):
+    (tmp_path / "passphrase").write_text("correct horse battery staple\n")
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
+    clock, real = SimpleNamespace(day=0), time.time_ns
+    monkeypatch.setattr("time.time_ns", lambda: real() + clock.day * 86_400 * 10**9)
+    with ExitStack() as stack:
+
+        def start(destination, seed):
+            # Memory is the only other disk that every machine has.
+            disk = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+            to, store = ("--to", disk), DirectoryObjectStore(disk)
+            if destination == "s3":
+                port = stack.enter_context(rclone(disk))
+                (tmp_path / "bucket.keys").write_text(f"{KEYS.access}\n{KEYS.secret}\n")
+                to = ("--to", f"http://127.0.0.1:{port}/bucket", "--keys-file", tmp_path / "bucket.keys")
+                store = stack.enter_context(closing(bucket(port)))
+            return Owner(Machine(tmp_path / "home", to, capsys), store, clock, Random(seed))
+
+        yield start
+
+
+def play(owner, actions):
+    for count, action in enumerate(actions, 1):
+        try:
+            owner.step(action)
+        except Exception as error:
+            error.add_note(f"after: {' '.join(actions[:count])}")
+            raise
+
+
+def shuffled(seed, rounds):
+    actions = [action for action, weight in ACTIONS.items() for _ in range(weight * rounds)]
+    Random(seed).shuffle(actions)
+    return actions
+
+
+def test_random_actions(new_owner):
+    play(owner := new_owner("directory", 1), ["record", "backup", *shuffled(1, 1)])
+    assert set(owner.done) == set(ACTIONS)
+
+
+async def nothing(*_):
+    return [], []
+
+
+async def file_time(retention, session):
+    return await retention._last_write_time(session)
+
+
+FAULTS = {
+    "recordings are left out": ("backup.create.includes_recordings", lambda *_, **__: False, "protection is wrong"),
+    "snapshots keep journals": ("backup.deletions.rewriting._SESSION_FILE", re.compile(b"(?!)"), "remains in journals"),
+    "backups are not erased": ("backup.erasure.known_destinations", lambda _: [], "remains in"),
+    "the redo log keeps text": ("store.redo.LoggedStore.drop_history", nothing, "text remains in redo"),
+    "age is a file's time": ("sessions.deletions.retention.Retention._end_time", file_time, "sessions differ"),
+    "retention needs a daemon": ("sessions.recording.recovery._apply_retention", nothing, "sessions differ"),
+    "imported keys block a restore": ("backup.restore_target._has_data", lambda _: True, "is not empty"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
+def test_random_actions_find_a_planted_fault(new_owner, monkeypatch, fault):
+    target, replacement, symptom = FAULTS[fault]
+    monkeypatch.setattr(f"node.{target}", replacement)
+    with pytest.raises(AssertionError, match=symptom):
+        play(new_owner("directory", 2), shuffled(2, 2))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("destination", ["directory", "s3"])
+@pytest.mark.parametrize("seed", range(40))
+def test_many_random_actions(new_owner, destination, seed):
+    play(owner := new_owner(destination, seed), shuffled(seed, 2))
+    assert owner.deleted
