@@ -194,7 +194,7 @@ class Config:
     timestamp_roots: str = _setting(
         "record.timestamp_roots",
         "",
-        "A PEM file with the root certificates of authorities that you chose. A response is stored only if it leads "
+        "A PEM or DER file with the certificates of authorities that you chose. A response is stored only if it leads "
         "to one of these or to a root that Lucid pins.",
         _FILE,
     )
