@@ -41,9 +41,13 @@ class BackupSource:
     These are the store, machine-specific files, data that peers hold, and the destination of offloaded chunks, which
     may be inside the data directory.
     """
+    needs_recordings: bool = False
+    """Whether a backup without the recordings is a fault: no network has them, and the owner has not opted out."""
 
     @classmethod
     def of(cls, home: Home) -> "BackupSource":
         """Return the data of a data directory. Raises the errors of `Home.config`."""
-        excluded = {Path(home.config().store_chunks_to), *(home.path / name for name in NOT_IN_SNAPSHOTS)}
-        return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))
+        config = home.config()
+        needs_recordings = config.backup_chunks and not home.network.exists()
+        excluded = {Path(config.store_chunks_to), *(home.path / name for name in NOT_IN_SNAPSHOTS)}
+        return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded), needs_recordings)

@@ -164,7 +164,7 @@ class RestoreTest:
         tried = check_exported_keys(at, self._store.title, self._opened.secrets, self._held, kept, read, has)
         for fault in (*tried.faults, *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
-        if absent and not records.with_recordings and not self._source.sessions.network_file.exists():
+        if absent and not records.with_recordings and self._source.needs_recordings:
             self._faults.add(
                 f"{format_count(absent, 'chunk')} of recordings left out of this backup: "
                 "include them with --chunks, or with chunks = true under [backup]"

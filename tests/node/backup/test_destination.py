@@ -303,3 +303,12 @@ def test_doctor_reports_incomplete_backup_but_not_a_lock_conflict(machine: Machi
     assert (machine.run("status").result["backup"]["trouble"], is_reported()) == ("", False)
     shutil.rmtree(machine.home.chunks)
     assert (machine.backup("--chunks").code, is_reported()) == (1, True)
+
+
+def test_check_accepts_missing_recordings_only_if_the_settings_leave_them_out(machine: Machine) -> None:
+    machine.record()
+    machine.backup("--no-chunks")
+    assert machine.backup("check").code == 1
+    machine.home.write_settings({"chunks": False})
+    code, _, stderr = machine.backup("check")
+    assert (code, "cannot restore every recording" in stderr) == (0, True)
