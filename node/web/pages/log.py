@@ -45,13 +45,13 @@ def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[s
     except UsageError as error:
         return {"entries": [], "next": None, "wrong": str(error)}
     query = LogQuery(asked["search"], asked["session"], asked["outcome"], dates.begin, dates.end)
-    found = search_log(home.admin_log, query, PAGE, before)
-    named = {entry["details"].get("session", "") for entry in found["entries"]}
+    matches = search_log(home.admin_log, query, PAGE, before)
+    named = {entry["details"].get("session", "") for entry in matches["entries"]}
     labels = dict[str, str]()
     with suppress(CommandError):  # the log must be readable without the session index
         annotated = annotations_of(home.path, [name for name in named if re.fullmatch("[0-9a-f]{64}", name)])
         labels = {session: annotations["label"] for session, annotations in annotated.items()}
-    return {**found, "labels": labels, "causes": _CAUSES, "wrong": ""}
+    return {**matches, "labels": labels, "causes": _CAUSES, "wrong": ""}
 
 
 @router.get("", dependencies=[NOT_LOGGED])

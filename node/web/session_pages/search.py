@@ -97,7 +97,7 @@ async def _find(request: Request, ask: DaemonClient, arguments: SearchArguments)
     """Search, and log the sessions whose text the client gets to see."""
     results = await ask(SEARCH, arguments)
     if results["sessions"]:
-        add_log_details(request, session=" ".join(found["session"] for found in results["sessions"]))
+        add_log_details(request, session=" ".join(hits["session"] for hits in results["sessions"]))
     return results
 
 
