@@ -38,7 +38,7 @@ _Rows = Iterator[tuple[bytes, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
-class Survey:
+class SnapshotSurvey:
     """What a piece or a snapshot holds of the deleted sessions."""
 
     opened: set[SessionId] = field(default_factory=set)
@@ -58,7 +58,7 @@ class Survey:
 
 
 class SnapshotRewriter:
-    """The application of deletions to snapshots. Survey all snapshots and adjust `tombstones` before rewriting one."""
+    """The application of deletions to snapshots. SnapshotSurvey all snapshots and adjust `tombstones` before rewriting one."""
 
     def __init__(self, store: ObjectStore, secrets: Secrets, tombstones: Mapping[SessionId, Tombstone]) -> None:
         self._store = store
@@ -69,7 +69,7 @@ class SnapshotRewriter:
         self.inventory = SessionInventory()
         """All sessions of the surveyed snapshots."""
         self._openings = dict[SessionId, bytes]()
-        self._surveys = dict[str, Survey]()
+        self._surveys = dict[str, SnapshotSurvey]()
         self._cached = dict[str, bytes]()
         self._cached_bytes = 0
         self._rewritten = dict[tuple[str, frozenset[SessionId], bool], tuple[Digest | None, int]]()
@@ -77,7 +77,7 @@ class SnapshotRewriter:
     def _fetch(self, series: SnapshotSeries, name: str) -> bytes:
         return self._cached.get(name) or fetch_piece(series, self._store, name)
 
-    def survey(self, snapshot: StoredSnapshot) -> Survey:
+    def survey(self, snapshot: StoredSnapshot) -> SnapshotSurvey:
         """Read a snapshot, apart from the pieces that it shares with one that was surveyed before."""
 
         def fetch(name: str) -> bytes | None:
@@ -87,11 +87,11 @@ class SnapshotRewriter:
 
         names = sorted(snapshot.pieces() - self._surveys.keys())
         for name, piece in zip(names, in_order(fetch, names), strict=True):
-            self._surveys[name] = Survey(unreadable={name}) if piece is None else self._survey_piece(piece)
+            self._surveys[name] = SnapshotSurvey(unreadable={name}) if piece is None else self._survey_piece(piece)
             if piece is not None and self._cached_bytes < CACHED_BYTES:
                 self._cached[name] = piece
                 self._cached_bytes += len(piece)
-        total = Survey()
+        total = SnapshotSurvey()
         for name in snapshot.pieces():
             survey = self._surveys[name]
             total.opened.update(survey.opened)
@@ -102,9 +102,9 @@ class SnapshotRewriter:
             total.chunks.update(survey.chunks)
         return total
 
-    def _survey_piece(self, piece: bytes) -> Survey:
+    def _survey_piece(self, piece: bytes) -> SnapshotSurvey:
         rows = list(rows_in(piece))
-        survey = Survey(has_moved_rows=any(key.startswith(_MOVED_ROWS) for key, _ in rows))
+        survey = SnapshotSurvey(has_moved_rows=any(key.startswith(_MOVED_ROWS) for key, _ in rows))
         inventory = SessionInventory()
         for key, value in rows:
             if key.startswith(RECORD):
@@ -119,7 +119,7 @@ class SnapshotRewriter:
         self.inventory.merge(inventory)
         return survey
 
-    def _survey_row(self, survey: Survey, table: str, key: Key, value: bytes) -> None:
+    def _survey_row(self, survey: SnapshotSurvey, table: str, key: Key, value: bytes) -> None:
         session = unpack(Placement, value).session if table == PLACEMENTS else _session_of(table, key)
         if session is None or session not in self.tombstones:
             return
@@ -232,7 +232,7 @@ class SnapshotRewriter:
         pieces = in_order(lambda name: self._fetch(snapshot.series, name), names)
         return {key: value for piece in pieces for key, value in rows_in(piece) if key.startswith(_MOVED_ROWS)}
 
-    def _last_rows(self, moved: Mapping[bytes, bytes], survey: Survey) -> dict[bytes, bytes]:
+    def _last_rows(self, moved: Mapping[bytes, bytes], survey: SnapshotSurvey) -> dict[bytes, bytes]:
         """Return the session index without the deleted sessions, their deletions, and the records that these need."""
         rows = dict(moved)
         for session in (survey.opened - survey.deleted) & self.tombstones.keys():
@@ -247,7 +247,7 @@ class SnapshotRewriter:
         records = {key: value for key, value in rows.items() if not key.startswith(_MOVED_ROWS)}
         return records | self._erase_index(rows, survey)
 
-    def _erase_index(self, rows: Mapping[bytes, bytes], survey: Survey) -> dict[bytes, bytes]:
+    def _erase_index(self, rows: Mapping[bytes, bytes], survey: SnapshotSurvey) -> dict[bytes, bytes]:
         """Erase the annotations. Of the other tables, that needs only which deleted sessions are there and closed."""
         from node.sessions.deletions.snapshot_rows import erase_rows  # slow to import, and most backups do not need it
 

@@ -309,6 +309,6 @@ def test_check_accepts_missing_recordings_only_if_the_settings_leave_them_out(ma
     machine.record()
     machine.backup("--no-chunks")
     assert machine.backup("check").code == 1
-    machine.home.write_settings({"chunks": False})
+    machine.home.write_settings({"backup_chunks": False})
     code, _, stderr = machine.backup("check")
     assert (code, "cannot restore every recording" in stderr) == (0, True)
