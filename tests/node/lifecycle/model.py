@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from node.sessions.records import load
 from node.store.reading import read_only
 from node.wallet.passphrases import unlock
-from tests.node.backup.machines import files_in, flip_a_bit
+from tests.node.backup.machines import flip_a_bit
 from tests.node.lifecycle import traces
 from tests.system.waiting import wait_blocking
 
@@ -62,6 +62,7 @@ class Owner:
         """The sessions as the newest snapshot has them."""
         self.unfinished = {}
         """The session that was being recorded during the newest snapshot."""
+        self.journaled = set()
         self.spoiled = set()
         """The sessions whose backup is damaged."""
         self.done = Counter()
@@ -119,7 +120,8 @@ class Owner:
         return True
 
     def delete(self):
-        if not (name := self._any(self.live)):
+        """Prefer a session whose journal was backed up, because those are rare."""
+        if not (name := self._any([name for name in self.live if name in self.journaled] or self.live)):
             return False
         self.run("delete", name, "--yes", code=int(self.live[name].is_held))
         if not self.live[name].is_held:
@@ -151,6 +153,7 @@ class Owner:
         assert recorder.returncode == 0
         self._add(name := journal.parent.name, content)
         self.unfinished = {name: self.live[name]}
+        self.journaled.add(name)
 
     def forget(self):
         if self.saved is None:
@@ -251,7 +254,7 @@ class Owner:
 
     def _check_erased(self, home):
         keys = unlock(self.machine.home, None)
-        assert {name.partition("/")[0] for name in files_in(home.path)} <= set(traces.PATHS), "an undeclared entry"
+        assert {entry.name for entry in home.path.iterdir()} <= set(traces.PATHS), "an undeclared entry"
         for where, value in [*traces.in_home(home), *traces.at_destination(self.store, keys)]:
             if where.startswith("admin-log/"):
                 continue

@@ -7,7 +7,6 @@ from node.store.index import KIND
 from node.store.index_entry import LABEL, derive_key
 from node.store.reading import has_store, read_only
 from node.store.rows import decode
-from tests.node.backup.machines import files_in
 
 PATHS = [
     *(path for part in parts.PARTS for path in part.paths),
@@ -33,7 +32,9 @@ def rows_of(home):
 
 def in_home(home):
     """Yield the name and content of each file and row. The store's file includes its free pages."""
-    yield from files_in(home.path).items()
+    for file in home.path.rglob("*"):
+        if file.is_file() and file != home.ballast:  # large, and never written
+            yield file.relative_to(home.path).as_posix(), file.read_bytes()
     yield from ((f"table {decode(key)[0]}", value) for key, value in rows_of(home))
 
 
