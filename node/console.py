@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Final, TextIO
+from typing import Final, Literal, TextIO
 
 from node.exits import UnavailableError, UsageError, reason
 
@@ -37,6 +37,8 @@ class Console:
     typed_reason: str | None = field(default=None, init=False, repr=False)
     """The answer to `ask_reason`, for the administrative log."""
     logged_sessions: list[str] = field(default_factory=list, init=False, repr=False)
+    logged_outcome: Literal["succeeded", "failed"] | None = field(default=None, init=False, repr=False)
+    """The outcome to log for exit code 1, if the command has changed something and so was not refused."""
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
     _drawn: "Progress | None" = field(default=None, init=False, repr=False)
     """The progress line that was drawn last, which other output must clear first."""

@@ -54,7 +54,7 @@ RULES: Final = (
         "BackupUnsafe",
         Severity.WARNING,
         "the backup does not protect the recordings",
-        ("backup.same_disk", "backup.no_recordings"),
+        ("backup.same_disk", "backup.no_recordings", "backup.check_failed"),
         HOUR_MS,
     ),
     AlertRule(

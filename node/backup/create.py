@@ -14,9 +14,9 @@ from typing import BinaryIO, Final
 
 from consensus.ids import Digest, SessionId
 from consensus.records import pack
-from node.backup.contents import PieceWriter, records, write_files
+from node.backup.contents import PieceWriter, file_key, records, write_files
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.cache import DestinationCache, destination_files
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import Coverage, SessionInventory
@@ -26,12 +26,12 @@ from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChange
 from node.backup.destinations.snapshots import StoredSnapshot
 from node.backup.destinations.vaults import store_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
-from node.backup.last_run import load_backup_status, save_backup_status
+from node.backup.last_run import load_backup_status, save_backup_status, save_check
 from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
-from node.backup.receipts import write_receipt
+from node.backup.receipts import sessions_missing_records, write_receipt
 from node.backup.recordings import RecordingBackup, sessions_in
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
@@ -130,6 +130,10 @@ class BackupResult:
     """One message for each item that should be in the snapshot but is missing."""
     warnings: tuple[str, ...]
     """Problems that do not make the snapshot incomplete."""
+    closed: int
+    """The number of sessions in the snapshot that have ended and are not deleted."""
+    unfinished: int
+    """The number of those that have not ended."""
 
 
 def back_up(
@@ -177,6 +181,7 @@ class _BackupRun:
         self._series = catalog.series[0]
         self._deleted = eraser.deleted()
         self._at = wall_ms()
+        self._broken = set[SessionId]()
         self._faults = list[str]()
         self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
@@ -220,7 +225,12 @@ class _BackupRun:
         left_out = 0 if self._options.chunks else recordings.pending_bytes
         faults = (*self._faults, *recordings.faults.messages())
         warnings = (*self._warnings, *pruner.warnings)
-        return BackupResult(copy, name, sent, left_out, pruner.removed + self._eraser.removed, faults, warnings)
+        removed = pruner.removed + self._eraser.removed
+        closed = len(inventory.closed() - self._deleted)
+        unfinished = len(inventory.sessions.keys() - self._deleted - self._broken) - closed
+        if not faults and (self._options.chunks or not still):
+            save_check(self._paths.state, store.title, None)
+        return BackupResult(copy, name, sent, left_out, removed, faults, warnings, closed, unfinished)
 
     def _listing_key(self) -> list[str]:
         """Return the names that change whenever another machine adds or removes chunks."""
@@ -285,6 +295,8 @@ class _BackupRun:
         pieces = PieceWriter(uploader.add)
         inventory = SessionInventory()
         excluded = {*self._source.excluded, Path(self._store.title)}  # the destination may be in the data directory
+        for file, data in destination_files(self._paths.state):
+            pieces.add(file_key(self._paths.root, file), data)
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(self._paths.root, pieces, excluded)
         if reader is not None:
@@ -300,6 +312,10 @@ class _BackupRun:
             self._paths, local.open_chunks(), local.journals, reader, self._store, stored, self._deleted
         )
         recordings.survey(inventory.sessions, wanted=bool(options.chunks), has_network=self._has_network)
+        self._broken = set() if reader is None else sessions_missing_records(reader).intersection(inventory.sessions)
+        for session in sorted(self._broken):
+            inventory.sessions[session] = b""  # as if open, so that no snapshot with all its records is pruned
+            recordings.faults.add(f"records of session {session.hex()} are lost: restore an earlier snapshot")
         if elsewhere := self._deleted.intersection(inventory.sessions) - sessions_in(reader, DELETIONS):
             self._warnings.append(
                 f"{format_count(len(elsewhere), 'session was', 'sessions were')} deleted on another machine and left "

@@ -1,5 +1,6 @@
-"""The outcome of the last backup and the last restore test, stored for `status` and `doctor`."""
+"""The outcome of the last backup, restore tests and scrub, stored for `status` and `doctor`."""
 
+import json
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,11 +9,14 @@ from typing import Annotated, ClassVar, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
-from node.console import format_count
+from node.console import format_count, format_time
 from pipeline import durable
 
 DAY_MS: Final = 86_400_000
 OVERDUE_MS: Final = 2 * DAY_MS
+SCRUB: Final = ""
+"""The place of a check of the data directory itself."""
+_FAILED_CHECKS: Final = "failed-checks"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +69,32 @@ def incomplete_warning(account: BackupAccount) -> str | None:
     if account.trouble and account.tried == account.made:
         return f"the last backup is incomplete: {account.trouble}"
     return None
+
+
+def failure_warning(account: BackupAccount) -> str | None:
+    """Return a warning if a run has failed since the newest snapshot, or else None."""
+    if account.trouble and account.tried != account.made:
+        return f"the attempt of {format_time(account.tried)} failed ({account.trouble}): run `lucid-node backup` again"
+    return None
+
+
+def load_failed_checks(directory: Path) -> dict[str, str]:
+    """Return the warning about each place whose last check failed: a destination's title, or `SCRUB`."""
+    with suppress(OSError, ValueError, TypeError):
+        return dict(json.loads((directory / _FAILED_CHECKS).read_bytes()))
+    return {}
+
+
+def save_check(directory: Path, title: str, warning: str | None) -> None:
+    """Store the warning about a place, or remove it. Write errors are ignored, as for the status."""
+    warnings = load_failed_checks(directory)
+    if warnings.pop(title, None) == warning:
+        return
+    if warning is not None:
+        warnings[title] = warning
+    with suppress(OSError):
+        directory.mkdir(mode=0o700, exist_ok=True)
+        durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
 
 
 def _file(directory: Path) -> Path:

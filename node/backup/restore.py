@@ -32,7 +32,7 @@ from node.backup.destinations.snapshots import RestoreChoice, SnapshotCatalog, c
 from node.backup.destinations.vaults import OpenedSeries
 from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.paths import BackupPaths
-from node.backup.receipts import complete_sessions, write_receipt
+from node.backup.receipts import complete_sessions, sessions_missing_records, write_receipt
 from node.backup.recordings import FaultReport, sessions_in
 from node.backup.restore_target import check_vault, prepare_target
 from node.console import format_count, format_time
@@ -84,6 +84,8 @@ class BackupRestoreResult:
     """Chunks that are damaged at the destination, or missing although the snapshot should include them."""
     warnings: tuple[str, ...] = ()
     """The reasons why deleted sessions may have come back."""
+    deleted: int = 0
+    """The number of `sessions` of which only the signed records remain."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,10 +167,10 @@ def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> 
     if request.snapshot is not None:
         if (name := catalog.find_by_id(request.snapshot)[-1]) in catalog.damaged:
             raise ObjectChangedError(name, title)
-        return RestoreChoice(catalog.readable[name])
+        return _requested(catalog, name)
     if request.before is not None:
         if earlier := [snapshot for snapshot in catalog.readable.values() if snapshot.copy.at < request.before]:
-            return RestoreChoice(earlier[-1])
+            return _requested(catalog, earlier[-1].name)
         raise UnavailableError(
             f"{title} has no snapshot from before that date: `lucid-node backup list` shows the available ones"
         )
@@ -179,6 +181,11 @@ def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> 
             started, choice.faults, [f"resuming {started.title}, although {choice.snapshot.title} exists"]
         )
     return choice
+
+
+def _requested(catalog: SnapshotCatalog, name: str) -> RestoreChoice:
+    warning = "this is not the newest snapshot: later sessions, legal holds, labels and notes are not restored"
+    return RestoreChoice(catalog.readable[name], warnings=[] if name == catalog.names()[-1] else [warning])
 
 
 def restore(
@@ -211,8 +218,10 @@ def restore(
                     result = _fetch_chunks(
                         chunks_of(home), reader, locator, backend, records, progress, all_here=all_here
                     )
-                result = replace(result, sessions=reader.count("sessions"))
                 present = frozenset(sessions_in(reader, "sessions") - sessions_in(reader, DELETIONS))
+                count = reader.count("sessions")
+                lost = sorted(f"records of session {one.hex()} are lost" for one in sessions_missing_records(reader))
+                result = replace(result, sessions=count, deleted=count - len(present), faults=(*result.faults, *lost))
                 receipt = replace(receipt, complete=complete_sessions(reader, locator.is_intact), present=present)
         write_receipt(BackupPaths.of(home), backend, receipt)
         known = DestinationCache(BackupPaths.of(home), backend)

@@ -19,23 +19,25 @@ from node.backup.destinations.repository import ObjectChangedError, SnapshotSeri
 from node.backup.destinations.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.destinations.vaults import OpenedSeries, has_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
-from node.backup.last_run import load_backup_status, save_backup_status
+from node.backup.last_run import load_backup_status, save_backup_status, save_check
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.recordings import FaultReport, sessions_in
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
-from node.console import format_count
+from node.console import format_count, format_time
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.backup_receipts import load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_restore_test import check_exported_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions
 from node.store.reading import Reader, has_store, read_only
 from node.wallet.vault import Secrets, needs_passphrase
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Chunk
 from pipeline.stores import NoSpaceError
 
@@ -57,6 +59,8 @@ class RestoreTestResult:
     absent: int
     """The number of chunks that are not at the destination."""
     faults: tuple[str, ...]
+    deleted: int = 0
+    """The number of `sessions` of which only the signed records remain."""
 
 
 class RestoreTest:
@@ -91,6 +95,8 @@ class RestoreTest:
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 limit_receipt(paths.state, self._store.title, ())
+                if known.marker_id() is not None:  # else the name may be mistyped
+                    self._record_failure("no snapshot was found")
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
             for name in StoredTombstones(self._store, catalog.series).damaged:
@@ -115,16 +121,33 @@ class RestoreTest:
                 shutil.rmtree(scratch.path, ignore_errors=True)
                 known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
             limit_receipt(paths.state, self._store.title, restorable)
-            if not self._faults.count:
+            if self._faults.count:
+                self._record_failure(next(iter(self._faults.messages())))
+            else:
+                if whole or not known.read_note(DAMAGED):  # a sample can miss known damage
+                    self._record_success(restorable)
                 save_backup_status(paths.state, replace(load_backup_status(paths.state), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
+
+    def _record_failure(self, fault: str) -> None:
+        title = self._store.title
+        warning = f"{title} failed its check of {format_time(wall_ms())} ({fault}): back up there again"
+        save_check(self._source.paths.state, title, warning)
+
+    def _record_success(self, restorable: frozenset[SessionId]) -> None:
+        """Also count the sessions that were withdrawn while the destination's disk was not mounted."""
+        state = self._source.paths.state
+        save_check(state, self._store.title, None)
+        if (receipt := load_receipt(state, self._store.title)) is not None:
+            save_receipt(state, replace(receipt, complete=restorable & receipt.present))
 
     def _restorable(self, copied: Reader, records: RestoredRecords) -> frozenset[SessionId]:
         """Return the complete sessions. Report those with a truncated chunk, which a sample may have missed."""
         restorable = complete_sessions(copied, self._locator.is_intact)
         lacking = sessions_in(copied, "manifests") - sessions_in(copied, DELETIONS) - restorable
         if lacking and records.with_recordings and not self._faults.count:
-            self._faults.add(f"{format_count(len(lacking), 'session has', 'sessions have')} a chunk of the wrong size")
+            count = format_count(len(lacking), "session has", "sessions have")
+            self._faults.add(f"{count} lost records or a chunk of the wrong size")
         return restorable
 
     def _check_keys(self) -> None:
@@ -180,7 +203,8 @@ class RestoreTest:
                 since = max(0, ours.count("sessions") - count)
                 if any(ours.get(table, key) != value for table in FIXED for key, value in copied.scan(table)):
                     self._faults.add("the snapshot's session records differ from those of this node")
-        return RestoreTestResult(at, count, since, opened, absent, ())
+        deleted = sessions_in(copied, DELETIONS) & sessions_in(copied, "sessions")
+        return RestoreTestResult(at, count, since, opened, absent, (), len(deleted))
 
     def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:
         """Fetch a sealed chunk; return None if it is absent or damaged."""

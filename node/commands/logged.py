@@ -62,7 +62,7 @@ def run_logged(args: argparse.Namespace, home: Home, console: Console) -> int:
             details["session"] = " ".join(dict.fromkeys(console.logged_sessions))  # never shortened
         if code:
             details["exit_code"] = str(code)
-        outcome = SUCCEEDED if code == DONE else REFUSED if code == NO else FAILED
+        outcome = SUCCEEDED if code == DONE else (console.logged_outcome or REFUSED) if code == NO else FAILED
         event = AdminEvent(args.actor, "command", action, outcome, details, started)
         writer.append(event, take_identity(logged_home.admin_log))
     return code

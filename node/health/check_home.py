@@ -10,7 +10,7 @@ from consensus.records import unpack
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.appliance import recovery
-from node.backup.last_run import incomplete_warning, load_backup_status, overdue_warning
+from node.backup.last_run import SCRUB, incomplete_warning, load_backup_status, load_failed_checks, overdue_warning
 from node.console import format_count, size
 from node.exits import CommandError, reason
 from node.health.status import count_overdue, describe_overdue, protection_status
@@ -85,7 +85,9 @@ def vault(home: Home) -> Iterator[Finding]:
 
 
 def records(home: Home) -> Iterator[Finding]:
-    """Check for an outdated store, orphaned chunk files, and sessions that the retention policy has to delete."""
+    """Check for known damage, an outdated store, orphaned chunk files, and sessions that retention has to delete."""
+    if damage := load_failed_checks(home.backups).get(SCRUB):
+        yield Finding("sessions.damaged", damage)
     overdue = 0
     try:
         with read_only(home.store) as reader:

@@ -9,7 +9,7 @@ from typing import Final, Literal, TypedDict, cast
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
-from node.backup.last_run import load_backup_status, overdue_warning
+from node.backup.last_run import SCRUB, failure_warning, load_backup_status, load_failed_checks, overdue_warning
 from node.console import format_count
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, answers, ask
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
@@ -81,7 +81,7 @@ class ProtectionStatus(TypedDict):
 
     protection: ProtectionTotals
     backup_warnings: dict[str, str]
-    """The reasons why a backup gives no protection, by the code under which `doctor` reports them."""
+    """The problems of the backups, by the code under which `doctor` reports them."""
 
 
 class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
@@ -91,6 +91,8 @@ class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
     payout_problems: list[PayoutProblem]
     ledgers: list[LedgerSpan]
     backup: BackupSummary | None
+    damage: str | None
+    """The warning about what `scrub` has not repaired."""
     alerts: list[str]
 
 
@@ -228,13 +230,35 @@ def protection_status(home: Home, backups: KnownBackups | None = None) -> Protec
     backups = backups or KnownBackups.load(home.backups)
     with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
         totals = backups.totals(reader, wall_ms())
+        deleted = {session for _, session, _ in reader.scan_ids(DELETIONS)} if reader and backups.receipts else set()
     configured = home.config().backup_to
     titles = {configured, str(Path(configured).absolute())} if configured else set()
     in_use = backups.receipts[:1] + [receipt for receipt in backups.receipts if receipt.title in titles]
     # In a network the replicas normally protect the recordings, and a backup needs only the records.
     needs_recordings = totals["overdue"] or not home.network.exists()
     findings = [finding for receipt in in_use for finding in _weaknesses(receipt, needs_recordings=needs_recordings)]
+    findings += [*_failures(home), *_deleted_copies(backups.receipts, deleted)]
     return {"protection": totals, "backup_warnings": {finding.code: finding.mend for finding in findings}}
+
+
+def _failures(home: Home) -> Iterator[Finding]:
+    account = load_backup_status(home.backups)
+    is_late = home.config().backup_to and overdue_warning(account, wall_ms())  # that warning includes the failure
+    if not is_late and (failure := failure_warning(account)):
+        yield Finding("backup.failed", failure)
+    if checks := [warning for title, warning in load_failed_checks(home.backups).items() if title != SCRUB]:
+        yield Finding("backup.check_failed", "; ".join(checks))
+
+
+def _deleted_copies(receipts: list[BackupReceipt], deleted: set[bytes]) -> Iterator[Finding]:
+    warnings = [
+        f"{receipt.title} may still hold {format_count(count, 'deleted session')}: "
+        f"back up there again{' with --no-append-only' if receipt.append_only else ''}"
+        for receipt in receipts
+        if (count := len(receipt.present & deleted))
+    ]
+    if warnings:
+        yield Finding("backup.deleted_copies", "; ".join(warnings))
 
 
 def _weaknesses(receipt: BackupReceipt, *, needs_recordings: bool) -> Iterator[Finding]:
@@ -279,6 +303,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         **protection_status(home, backups),
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
         "backup": backup_summary(home),
+        "damage": load_failed_checks(home.backups).get(SCRUB),
         "alerts": [*load_health_state(home).firing],
     }
 

@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from node.backup.last_run import SCRUB, save_check
+from node.console import format_count
 from node.exits import CommandError, explain_os_errors
 from node.home.data_directory import Home
 from node.proofs import scrub_checks
@@ -51,8 +53,17 @@ def scrub(
 ) -> ScrubResult:
     """Check and repair a data directory's sessions. Blocks; raises CommandError if the records cannot be read."""
     result = _check(home, request, progress)
-    if not result.faults or not request.repair:
-        return result
+    if result.faults and request.repair:
+        result = _repair(home, request, result)
+    if result.faults:
+        count = format_count(len(result.faults), "damaged or missing part")
+        save_check(home.backups, SCRUB, f"a scrub left {count}: `lucid-node scrub` checks again and shows the fix")
+    elif result.is_complete:
+        save_check(home.backups, SCRUB, None)
+    return result
+
+
+def _repair(home: Home, request: ScrubRequest, result: ScrubResult) -> ScrubResult:
     from node.proofs.scrub_repair import Repairer  # it loads the backup code, and damage is rare
 
     repairer = Repairer(home, result.faults, partial(unlock, home, request.passphrase_file))

@@ -228,6 +228,30 @@ CODES: Final = {
             "Run `lucid-node backup`, and correct any error that it reports.",
         ),
         (
+            "backup.failed",
+            WARN,
+            "The last attempt to back up failed.",
+            "Correct the error, and run `lucid-node backup`.",
+        ),
+        (
+            "backup.check_failed",
+            WARN,
+            "A destination failed `backup check`.",
+            "Back up there again, then repeat the check.",
+        ),
+        (
+            "backup.deleted_copies",
+            WARN,
+            "A destination may still hold deleted sessions.",
+            "Connect it, and back up there with permission to delete.",
+        ),
+        (
+            "sessions.damaged",
+            WARN,
+            "`scrub` found damage that it did not repair.",
+            "Follow the advice of `lucid-node scrub`, then run it again.",
+        ),
+        (
             "backup.same_disk",
             WARN,
             "The backup is on the same physical disk as the data directory.",

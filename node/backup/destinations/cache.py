@@ -37,6 +37,11 @@ COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
 
 
+def destination_files(state: Path) -> list[tuple[Path, bytes]]:
+    """Return the files from which a restored node learns where its other backups are, and which are append-only."""
+    return [(file, data) for file in (state / "access", state / "destinations") if (data := _contents(file))]
+
+
 class DestinationCache:
     """The local cache for one destination."""
 

@@ -2,7 +2,7 @@
 
 A snapshot starts with its inventory, in pieces of its own:
 
-    "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing while the session is open
+    "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing if the session is open or has lost records
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
 Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not

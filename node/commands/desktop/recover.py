@@ -38,6 +38,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
     cleanup = result.cleanup
     erase_expired(home, secrets, console, cleanup)
     if result.lost:
+        console.logged_outcome = "failed"
         console.say(
             f"INCOMPLETE: the records of {format_count(len(result.lost), 'session are', 'sessions are')} missing: "
             "`lucid-node restore --all` or `lucid-node backup restore DIR` may restore them."

@@ -21,7 +21,7 @@ from node.home.data_directory import Home
 from node.network_spec.stage_revisions import describe_spans
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
-from node.sessions.protection import KnownBackups, Protection, describe_protection, describe_totals
+from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
 from node.store.compaction import should_compact
 
 LOW_BYTES: Final = 1_000_000_000
@@ -199,7 +199,8 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
     missing = f", {status['sessions_missing']} not restored yet" if status["sessions_missing"] else ""
     has_network = bool(status["network"])
     levels = describe_totals(status["protection"], has_network=has_network)
-    yield f"sessions   {status['sessions']}{': ' if levels else ''}{levels}{missing}"
+    count = status["sessions"] if has_network else sum(status["protection"][level] for level in LEVELS)
+    yield f"sessions   {count}{': ' if levels else ''}{levels}{missing}"
     wanted = status.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
     if wanted < REPLICAS:
         yield (
@@ -285,6 +286,8 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         yield f"alerts     {', '.join(status['alerts'])}: `lucid-node alerts` shows details"
     if status["records_behind"] and not status["running"]:
         yield "records    the store is out of date: run `lucid-node recover`"
+    if status["damage"]:
+        yield f"damage     {status['damage']}"
     if status["keys_missing"]:
         yield f"keys       {KEYS_MISSING}"
     if status["unknown_files"]:
@@ -292,8 +295,9 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         yield f"unknown    {files} kept without a record: `lucid-node recover` shows details"
     if (backup := status["backup"]) is not None:
         made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
-        failed = f"; the last attempt failed: {backup['trouble']}" if backup["trouble"] else ""
-        yield f"backup     {backup['late'] or made + failed}"
+        is_incomplete = backup["trouble"] and "backup.failed" not in status["backup_warnings"]
+        faults = f"; it is incomplete: {backup['trouble']}" if is_incomplete else ""
+        yield f"backup     {backup['late'] or made + faults}"
     for warning in status["backup_warnings"].values():
         yield f"backup     {warning}"
     if status["retention_overdue"]:

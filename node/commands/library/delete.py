@@ -51,6 +51,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     # Sessions that were deleted before are included, which finishes whatever was left of them.
     sessions = [plan["session"] for plan in plans]
     done = _delete_sessions(caller, sessions, reason)
+    console.logged_outcome = "succeeded" if new else None
     _print_result(console, plans, done, skipped, _erase_elsewhere(caller, console, set(sessions)))
     return NO if skipped else DONE
 
@@ -157,6 +158,7 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
         result = ask_or_run_locally(
             home, DELETE_UNKNOWN, DeleteUnknownArguments(confirmed=confirmed), args.passphrase_file
         )
+        console.logged_outcome = "succeeded" if result["files"] else None
     console.say(f"Freed {size(result['bytes'])}.")
     if kept := result.get("kept"):
         console.warn(

@@ -20,6 +20,7 @@ from node.sessions.calls import (
     ReleaseArguments,
     SessionTextArguments,
 )
+from node.sessions.id_prefix import is_id_prefix
 from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 
 
@@ -27,6 +28,8 @@ def label(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove the label of sessions."""
     caller = NodeCaller(home, args.passphrase_file)
     sessions = _select(args, caller, "name either the sessions or a filter, and then the label")
+    if len(args.text) >= 8 and is_id_prefix(args.text):
+        console.warn(f"{args.text} looks like a session ID, but the last argument is used as the label")
     if len(sessions) == 1:
         changes = [caller.ask(LABEL, SessionTextArguments(session=sessions[0], text=args.text))]
     else:

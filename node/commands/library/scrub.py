@@ -83,4 +83,4 @@ def define_scrub(parser: CommandParser) -> None:
         "backup. Exits with 1 if damage remains, and with 3 if some chunks could not be checked.",
         examples=["lucid-node scrub"],
     )
-    parser.add_argument("--no-repair", action="store_true", help="only report damage, and change nothing")
+    parser.add_argument("--no-repair", action="store_true", help="only report damage, and repair nothing")

@@ -197,6 +197,10 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"NOT ACCEPTED: {failure}.")
     if checks.times.contradictions:
         console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
+    if verdict.deletion is not None:
+        console.say("DELETED: the recording was deleted. This verdict is about its signed records.")
+    elif not verdict.with_chunks:
+        console.say("RECORDS ONLY: the recording is not included. This verdict is about its signed records.")
     for line in headline(request, is_trusted=checks.is_trusted, failure=None):
         console.say(line)
     _print_session(verdict, console)

@@ -11,6 +11,7 @@ from pathlib import Path
 from consensus.ids import Millis
 from node import value_parsers
 from node.backup.create import back_up_and_record
+from node.backup.destinations.cache import read_access
 from node.backup.destinations.connection import destination_warnings, open_destination
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
@@ -89,15 +90,16 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
         run_retention(home, secrets, console)
     with erasing_afterwards(home, secrets, console.warn):
         made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
-    sessions = format_count(made.copy.sessions, "session is", "sessions are")
+    sessions = format_count(made.closed, "session is", "sessions are")
     if made.faults:
-        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {store.title}, but the items below are missing.")
-    elif made.left_out and not home.network.exists():
-        console.say(
-            f"Only the records of {format_count(made.copy.sessions, 'session')} are backed up at {store.title}."
-        )
+        console.logged_outcome = "failed"
+        console.say(f"INCOMPLETE: the new snapshot at {store.title} is missing the items that the warnings name.")
+    elif made.left_out:
+        console.say(f"Only the records of {format_count(made.closed, 'session')} are backed up at {store.title}.")
     else:
         console.say(f"{sessions} backed up at {store.title}; {size(made.sent)} were sent.")
+    if made.unfinished:
+        console.say(f"{format_count(made.unfinished, 'session has', 'sessions have')} not ended: back up again later.")
     if made.left_out:
         console.say(
             f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
@@ -166,10 +168,13 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
     else:
         opened = _open_backup(args, store)
     choice, came = restore_home(target, opened, store, request, console.warn, _progress(console, "fetched"))
+    console.logged_outcome = "failed"
+    if "append_only" not in args and read_access(target.backups, store.title).get("backup_append_only"):
+        config = replace(config, backup_append_only=True)
     remember_destination(target.backups, store.title, config)
     name, at = choice.snapshot.name, choice.snapshot.copy.at
     console.say(
-        f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
+        f"Restored the snapshot of {format_time(at)} to {target.path}: {_count_sessions(came.sessions, came.deleted)}, "
         f"{format_count(came.chunks, 'chunk')}."
     )
     if came.absent:
@@ -208,7 +213,7 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
         since = f"; {drill.since} more started after it" if drill.since else ""
         console.say(
             f"The snapshot of {format_time(drill.at)} was restored and compared: "
-            f"{format_count(drill.sessions, 'session')}{since}."
+            f"{_count_sessions(drill.sessions, drill.deleted)}{since}."
         )
         console.say(f"{format_count(drill.chunks, 'chunk')} of recordings decrypted, {drill.absent} not in the backup.")
         if drill.absent:
@@ -233,6 +238,7 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, sto
     with erasing_afterwards(home, secrets, console.warn):
         result = forget(BackupPaths.of(home), secrets, store, before, args.snapshot, force=args.force)
     console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {store.title}.")
+    console.logged_outcome = "succeeded" if result.count else None
     for reason in result.kept:
         console.warn(reason)
     console.result({"place": store.title, "forgotten": result.count, "kept": result.kept})
@@ -249,6 +255,7 @@ def remove_locks(args: argparse.Namespace, home: Home, console: Console, store: 
         BackupPaths.of(home), secrets, store, append_only=append_only, everything=args.all
     )
     console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {store.title}.")
+    console.logged_outcome = "succeeded" if removed else None
     for holder in staying:
         console.warn(f"the lock of {holder} is not stale: --all removes it")
     console.result({"place": store.title, "removed": removed, "locks": staying})
@@ -277,6 +284,11 @@ def _open_backup(
                 f"{error}; to use exported keys, give them with --keys (--keys-file is for S3 credentials)"
             ) from None
         raise
+
+
+def _count_sessions(total: int, deleted: int) -> str:
+    records = f" and the signed records of {format_count(deleted, 'deleted session')}" if deleted else ""
+    return format_count(total - deleted, "session") + records
 
 
 def _report_same_disk(home: Home, store: ObjectStore, console: Console) -> bool:

@@ -22,7 +22,10 @@ _RESULT: Final = (
 def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Fetch sessions from the network. Exit with 0 only if everything requested is on this disk."""
     home.check()
+    if not home.network.exists():
+        console.warn(f"this node is in no network to restore from; {_BACKUP}")
     result = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
+    console.logged_outcome = "failed"
     if result["sessions"]:
         console.say(f"Restored the records of {format_count(result['sessions'], 'session')}.")
     if result["chunks"]:

@@ -40,6 +40,9 @@ def find_remains(
     for attempt in attempts:
         backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
+    if (backup_state / "written-restored").exists():
+        where = "any backup destination that the restored snapshot did not list"
+        remains.append(Remainder("unknown_backups", ENCRYPTED_COPY, where, "until you back up there again"))
     if has_network:
         until = "until each is online and learns of the deletion"
         remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))

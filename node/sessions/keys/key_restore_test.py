@@ -135,7 +135,7 @@ def key_test_advice(drill: Drill | None, generations: Iterable[int], now: Millis
     if used is None and not (drill and drill.faults):
         return None
     if drill is None:
-        return f"no key export has been tested, and without one a disk failure loses every recording: {again}"
+        return f"no key export has been tested, and recordings cannot be restored without a copy of the keys: {again}"
     if drill.faults:
         return f"the last test of a key export failed ({drill.faults[0]}): {again}"
     if used is not None and used >= drill.generations:
