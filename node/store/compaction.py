@@ -1,6 +1,6 @@
 """Compaction of an LMDB store: its file is replaced with a smaller one, which returns free pages to the file system.
 
-    rows, or a compact copy ──→ DIR/next/data.mdb, synced ── rename ──→ DIR/data.mdb
+    rows ──→ DIR/next/data.mdb, synced ── rename ──→ DIR/data.mdb
 
 An incomplete file never replaces the store. The next attempt removes anything that a crash left in `next`.
 """
@@ -23,6 +23,7 @@ WORTH_BYTES: Final = 64 << 20
 """The minimum size of the free pages that justifies compaction. They must also be at least half of the file."""
 SPARE_BYTES: Final = 256 << 20
 """The disk space that must remain free in addition to the copy."""
+_BATCH_BYTES: Final = 8 << 20
 
 
 def successor_of(path: Path) -> Path:
@@ -77,11 +78,26 @@ def compact_store(path: Path) -> int | None:
         free = free_bytes(env)
         if not (is_requested or should_compact(size, free)) or not has_space(path, size - free):
             return None
-        env.copy(str(successor_of(path)), compact=True)
+        _copy_rows(env, successor_of(path), size)
     (path / "next" / DATA).chmod(0o600)
     lock = install_successor(path)
     shutil.rmtree(path / "next", ignore_errors=True)  # an unused copy would keep rows that are erased later
     return lock
+
+
+def _copy_rows(source: lmdb.Environment, folder: Path, size: int) -> None:
+    """Write all rows to a new file. LMDB's own copy keeps erased data in the unused end of a large value's page."""
+    with lmdb.open(str(folder), map_size=2 * size + WORTH_BYTES, sync=False) as target, source.begin() as reading:
+        rows = reading.cursor()
+        is_left = rows.first()
+        while is_left:
+            with target.begin(write=True) as writing:
+                written = 0
+                while is_left and written < _BATCH_BYTES:
+                    key, value = rows.item()
+                    writing.put(key, value, append=True)
+                    written += len(key) + len(value)
+                    is_left = rows.next()
 
 
 def should_compact(size: int, free: int) -> bool:
