@@ -41,7 +41,7 @@ def encode(key: Key) -> bytes:
             parts += _TEXT_TAG + part.encode().replace(b"\0", b"\0\xff") + b"\0\0"
         elif isinstance(part, bytes):
             parts += _BYTES_TAG + part.replace(b"\0", b"\0\xff") + b"\0\0"
-        elif isinstance(part, int) and not isinstance(part, bool):
+        elif not isinstance(part, bool) and issubclass(type(part), int):
             if not 0 <= part < 1 << 64:
                 raise ValueError(f"{part} cannot be part of a key: integers are 0 to 2⁶⁴−1")
             parts += b"%c%b" % (_INTEGER, part.to_bytes(8, "big"))

@@ -395,7 +395,7 @@ class Restoration:
 def _archive_rows(archive: metadata_archive.Dossier, pointer: Placement, parts: Sequence[Placement]) -> list[Put]:
     """Return the rows of a session and of the files of its metadata archive."""
     session = pointer.session
-    rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+    rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, tuple(parts))]
     for file in (pointer, *parts):
         rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
     rows += [edition_row(session, part.chunk) for part in parts]
