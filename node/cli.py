@@ -52,7 +52,7 @@ COMMANDS: Final = {
         ("label", "set or remove the label of a session", "library.label"),
         ("note", "add a note to a session", "library.label"),
         ("hold", "place or release a legal hold on a session", "library.label"),
-        ("delete", "delete recordings, locally and on storage nodes", "library.delete"),
+        ("delete", "delete recordings and their copies", "library.delete"),
         ("scrub", "check all sessions for damage, and repair them", "library.scrub"),
     ),
     "keys, backups and storage": (
