@@ -1,6 +1,7 @@
 """`unpack_flat` agrees with `unpack` on valid and damaged records."""
 
 import random
+from dataclasses import make_dataclass
 
 import pytest
 
@@ -43,3 +44,9 @@ def test_damaged_records_have_the_same_result_or_error(record):
         replacements = [b"", b"\0", b"\3", b"\n", b"\x17", b"\x18\1", b"\xf5"]
         for changed in (data[:at], *(data[:at] + new + data[at + 1 :] for new in replacements)):
             assert outcome(unpack_flat, kind, changed) == outcome(unpack, kind, changed)
+
+
+def test_record_with_text_is_not_flat():
+    named = make_dataclass("Named", [("name", str)], namespace={"VERSION": 1})
+    with pytest.raises(TypeError, match="not a field of a flat record"):
+        unpack_flat(named, pack(named("Ann")))
