@@ -75,7 +75,7 @@ groups:
           summary: "{{ $labels.node }}: there is no recent backup"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupUnsafe
-        expr: max without (code) (lucid_finding{code=~"backup[.]same_disk|backup[.]no_recordings"}) > 0
+        expr: max without (code) (lucid_finding{code=~"backup[.]same_disk|backup[.]no_recordings|backup[.]check_failed"}) > 0
         for: 60m
         keep_firing_for: 15m
         labels:

@@ -58,7 +58,7 @@ class SnapshotSurvey:
 
 
 class SnapshotRewriter:
-    """The application of deletions to snapshots. SnapshotSurvey all snapshots and adjust `tombstones` before rewriting one."""
+    """The application of deletions to snapshots. Survey all snapshots and adjust `tombstones` before rewriting one."""
 
     def __init__(self, store: ObjectStore, secrets: Secrets, tombstones: Mapping[SessionId, Tombstone]) -> None:
         self._store = store
