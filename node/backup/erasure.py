@@ -57,12 +57,6 @@ class DestinationErasure:
         remaining = sorted(session.hex() for session in self.remaining)
         return {"place": self.title, "remaining": remaining, "reason": self.reason, "until": self.until}
 
-    @classmethod
-    def from_row(cls, row: ErasureRow) -> "DestinationErasure":
-        """Return the result that a running node has reported."""
-        remaining = frozenset(SessionId(bytes.fromhex(session)) for session in row["remaining"])
-        return cls(row["place"], remaining, row["reason"], row["until"])
-
 
 def has_destinations(home: Home) -> bool:
     """Return whether this node has, or is set to make, any backup. This needs no keys."""

@@ -104,7 +104,7 @@ class BackupScheduler:
                 await self._woken.wait()
 
     async def erase_deleted(self, count_deletions: Callable[[], int]) -> None:
-        """Apply each deletion to the backups, whoever made it, until cancelled."""
+        """Apply deletions from any source to the backups, until cancelled."""
         applied = 0
         retry_at = math.inf
         delay = ERASE_RETRY_S

@@ -1,4 +1,4 @@
-"""Finding the physical disks behind a path, to tell whether one failure would lose two directories."""
+"""Finding the physical disks behind a path, to determine whether one failure would lose two directories."""
 
 import os
 import re

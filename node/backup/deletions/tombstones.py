@@ -1,7 +1,7 @@
 """The deletions that a destination knows of. They are only ever added, so an append-only destination has them too.
 
 Each object in `‹series›/deletions/` is a list of tombstones. One is also added before any snapshot is rewritten, which
-tells every machine that its cached snapshots are outdated.
+invalidates every machine's cached snapshots.
 """
 
 import os
