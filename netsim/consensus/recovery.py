@@ -18,7 +18,7 @@ from netsim.consensus.network import ConsensusOnlyNode
 from netsim.consensus.observer import ConsensusObserver
 from netsim.engine.checks import Check, Report
 from netsim.engine.world import World
-from node.overlay.consensus.clocks import LEAP_SLOTS, OFFSET_MS_MAX
+from node.overlay.consensus.clocks import LEAP_SLOTS, OFFSET_MS_MAX, timekeepers
 
 RECOVERY_EPOCHS: Final = 6
 """The time within which a connected quorum must finalise a new checkpoint."""
@@ -76,9 +76,7 @@ class Recovers(Check):
         reached = self._reached(node)
         has_leapt = self._clock_error(node.me) > LEAP_SLOTS * self._observer.slot_ms
         if not has_leapt or self._silenced_until.get(node.me, 0) > now:
-            head = node.participant.head()
-            at = head.checkpoint
-            reached &= {node.me, *at.registry.members, *at.key_of, *at.joining, *head.happened.registrations}
+            reached &= {node.me, *timekeepers(node.participant.head())}
         if 2 * sum(map(self._is_on_time, reached)) < len(reached):
             self._world.counts["nodes that signed for the future unawares"] += node.me not in self._silenced_until
             self._silenced_until[node.me] = max(self._silenced_until.get(node.me, 0), now + self._clock_error(node.me))

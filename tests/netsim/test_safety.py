@@ -21,6 +21,7 @@ from netsim.engine.checks import judge
 from netsim.engine.fault_types import Admit, Backup, Crash, Cut, Fault, Gone, Join, Leave, Restore, WrongClock
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.scenarios import recipe
+from node.overlay.consensus import clocks
 
 pytestmark = pytest.mark.component
 
@@ -126,6 +127,18 @@ def test_restored_node_with_a_slow_clock_does_not_take_its_past_for_a_copy() -> 
 
 def test_founder_finds_the_era_key_that_it_registered_while_its_clock_was_ahead() -> None:
     assert_finalises(live(3446, 1, 16, WrongClock(0, 1_043_057, 1_800_000, 1_710_158), rules=3))
+
+
+def test_members_that_a_future_branch_has_dropped_still_outvote_its_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    events = (
+        Join(2, 720_405),
+        WrongClock(0, 2_333_183, 1_800_000, 1_605_122),
+        *partition("away", 2_419_364, 870_127, [0, 1], [2]),
+        WrongClock(1, 3_289_491, 1_800_000, 2_085_411),
+    )
+    assert_finalises(live(8399, 3, 23, *events, founders=2, rules=3))
+    monkeypatch.setattr(clocks, "timekeepers", lambda head: {*head.checkpoint.registry.members})
+    assert failed_check(live(8399, 3, 23, *events, founders=2, rules=3)) == "Recovers"
 
 
 def test_voter_that_restarts_before_its_first_signature_is_not_taken_for_restored() -> None:

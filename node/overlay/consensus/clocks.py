@@ -17,6 +17,7 @@ from enum import Enum
 from statistics import median_low
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from consensus.blocks.state import State
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from node.overlay.consensus.agreement import Agreement
@@ -66,6 +67,18 @@ class _Sample(NamedTuple):
     offset: int
     round: int
     is_precise: bool
+
+
+def timekeepers(head: State) -> set[NodeId]:
+    """Return the members whose time counts, as of the newest block, which is independent of the clock's reading.
+
+    Those of the last final checkpoint count too: members with correct clocks cannot register on a branch that has
+    run ahead, so it soon lists only the nodes that share the error.
+    """
+    members = set(head.happened.registrations)  # the registry lists a node only from the era after it has registered
+    for at in (head.checkpoint, head.at_final):
+        members.update(at.registry.members, at.key_of, at.joining)
+    return members
 
 
 class Clocks:
@@ -187,11 +200,7 @@ class Clocks:
         return Send(peer, Channel.CLOCK, b"", exchange)
 
     def _members(self) -> Collection[NodeId]:
-        """Return other members as of the newest block, which unlike the current epoch is independent of our clock."""
-        head = self._participant.head()
-        at = head.checkpoint
-        # The registry lists a node only from the era after it has registered.
-        return {*at.registry.members, *at.key_of, *at.joining, *head.happened.registrations} - {self._me}
+        return timekeepers(self._participant.head()) - {self._me}
 
     def _has_leapt(self, now: Millis) -> bool:
         return self._participant.slot_at(now) > self._participant.head().slot + LEAP_SLOTS
