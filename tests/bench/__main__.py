@@ -135,7 +135,7 @@ def main() -> int:
         default=(),
         metavar="PRODUCT",
         help="session: measure only these of lucid, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
-        "link: only share or access",
+        "link: only share, access or distant (80 minutes)",
     )
     parser.add_argument(
         "--rtt",
@@ -153,7 +153,18 @@ def main() -> int:
         metavar="WIDTHxHEIGHT",
         help="session: screen sizes (default: 1280x720)",
     )
-    parser.add_argument("--mbit", type=_count, metavar="N", help="session: the link's rate in Mbit/s (default: 4)")
+    parser.add_argument(
+        "--mbit", type=_count, metavar="N", help="session, link: the link's rate in Mbit/s (default: 4)"
+    )
+    parser.add_argument(
+        "--layouts",
+        nargs="+",
+        type=_count,
+        default=(),
+        metavar="SEED",
+        help="link: the distant network's maps (default: 1 2 3)",
+    )
+    parser.add_argument("--sessions", type=_count, metavar="N", help="link: sessions on each map (default: 7)")
     parser.add_argument(
         "--jitter",
         action="store_true",
@@ -191,7 +202,14 @@ def main() -> int:
                     "over_tor": options.tor,
                     "as_json": options.json,
                 },
-                "link": {"only": options.only, "rtts": options.rtt, "as_json": options.json},
+                "link": {
+                    "only": options.only,
+                    "rtts": options.rtt,
+                    "mbit": options.mbit,
+                    "layouts": options.layouts,
+                    "sessions": options.sessions,
+                    "as_json": options.json,
+                },
                 "club": {"minutes": options.minutes},
                 "office": {"hour": options.hour},
                 "sessions": {"before": options.before},

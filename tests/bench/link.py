@@ -1,16 +1,15 @@
-"""Benchmark of sharing by link, beside noVNC in the same browser, over a private Tor network.
+"""Benchmark of sharing by link, beside 0.3.0 and noVNC in the same browser, over a private Tor network.
 
     Firefox ── simulated link ── tor ── private Tor network ── tor ── `share --link`, or websockify and TigerVNC
 
 Each `share` starts in a new data directory, so its time includes creating the keys and starting tor. The desktop
-scrolls throughout. tests/bench/unattended.py measures unattended access with the same browser and link.
+scrolls throughout. tests/bench/unattended.py measures unattended access with the same browser and link, and
+tests/bench/distant.py whole sessions on a network with distances and stalls.
 """
 
 import json
-import os
 import random
 import secrets
-import signal
 import statistics
 import sys
 import tempfile
@@ -21,30 +20,33 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import trio
 
-from node.testbed.cli_runner import command
 from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
-from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import TorBrowser, tor_browser
+from tests.bench.distant import measure_distant, print_distant
+from tests.bench.distant_guests import THIS, sharing
+from tests.bench.distant_plan import LAYOUTS, SESSIONS
 from tests.bench.line import LOOPBACK_MBIT, Line
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, share_x_cookie
 from tests.bench.session import KEYS, MBIT, SETTLE_S, type_keys, working
 from tests.bench.unattended import AccessRow, measure_access, print_access
-from tests.system.waiting import awaited, within
+from tests.released.archives import check_out_program
+from tests.system.waiting import awaited
 
 RTTS: Final = (0, 300)
-PARTS: Final = ("share", "access")
+PARTS: Final = ("share", "access", "distant")
 PINGS: Final = 7
+Programs = dict[str, Sequence[str]]
 Handler = Callable[[trio.SocketStream], Awaitable[None]]
 
 
@@ -52,10 +54,10 @@ Handler = Callable[[trio.SocketStream], Awaitable[None]]
 class Row:
     """The results of one product at one added round-trip time."""
 
-    product: str
     added_ms: int
     round_trip_ms: int
     """The median echo time through the simulated link and an onion service."""
+    product: str
     reachable_s: float | None
     """From the start of `share` until it reports that the link is reachable."""
     first_picture_s: float
@@ -111,29 +113,16 @@ async def _round_trip_ms(socks: Path, echo: Onion) -> int:
 
 
 @asynccontextmanager
-async def _share(folder: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
+async def _share(program: Sequence[str], home: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
     """Run `share --link` in a new data directory. Yield the link and the seconds until it was reachable."""
-    home = folder / "home"
     home.mkdir(mode=0o700)
     (home / "torrc").write_text(torrc)
-    (folder / "passphrase").write_text(secrets.token_hex())
-    words = ["share", "--link", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
-    words += ["--passphrase-file", str(folder / "passphrase")]
-    reading, writing = os.pipe()
+    (passphrase := home.with_suffix(".passphrase")).write_text(secrets.token_hex())
     started = time.monotonic()
-    sharing = child(command(home, words), stdout=writing, stderr=2, ending=signal.SIGTERM)
-    async with trio.lowlevel.FdStream(reading) as out, sharing:
-        os.close(writing)
-        output = b""
-        results = dict[str, Any]()
-        with within(lambda: f"the link is not reachable: {output.decode()}"):
-            while not results.get("reachable"):
-                if not (more := await out.receive_some()):
-                    raise RuntimeError(f"`lucid-node share` exited: {output.decode()}")
-                output += more
-                for line in output.split(b"\n")[:-1]:
-                    results |= json.loads(line)
-        yield results["link"], round(time.monotonic() - started, 2)
+    async with sharing(
+        [*program, "--home", str(home), "--json"], display, "--passphrase-file", str(passphrase)
+    ) as share:
+        yield share["link"], round(time.monotonic() - started, 2)
 
 
 async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[float, int, int, int]:
@@ -149,34 +138,33 @@ async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[
 
 
 async def _compare(
-    folder: Path, torrc: str, browser: TorBrowser, host: Tor, added_ms: int, round_trip: int
+    folder: Path, torrc: str, browser: TorBrowser, host: Tor, line: Callable[..., Row], programs: Programs
 ) -> list[Row]:
-    """Measure both products in one browser."""
+    """Measure all products in one browser. `line` makes a row from a product's name and its figures."""
+    rows = []
+    for number, (name, program) in enumerate(programs.items()):
+        async with (
+            virtual_display(*SIZE) as display,
+            working(display, "scrolling"),
+            _share(program, folder / f"home{number}", torrc, display) as (link, reachable),
+        ):
+            figures = await _visit(browser, link, asks_consent=True)
+            rows.append(line(f"{name} ({await browser.page.run('return lucid.decoder')})", reachable, *figures))
+            await browser.page.show("about:blank")
     async with NOVNC.host(folder, SIZE) as vnc, working(vnc.display, "scrolling"):
         async with _onion(host, folder / "vnc", Line(vnc.dial, 0, LOOPBACK_MBIT).serve) as onion:
-            theirs = await _visit(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False)
-            await browser.page.show("about:blank")
-    async with (
-        virtual_display(*SIZE) as display,
-        working(display, "scrolling"),
-        _share(folder, torrc, display) as (link, reachable),
-    ):
-        ours = await _visit(browser, link, asks_consent=True)
-        decoder = await browser.page.run("return lucid.decoder")
-    return [
-        Row(f"Lucid ({decoder})", added_ms, round_trip, reachable, *ours),
-        Row(NOVNC.name, added_ms, round_trip, None, *theirs),
-    ]
+            figures = await _visit(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False)
+    return [*rows, line(NOVNC.name, None, *figures)]
 
 
 @asynccontextmanager
 async def _distant_browser(
-    folder: Path, added_ms: int, client: Path, host: Tor
+    folder: Path, added_ms: int, mbit: float, client: Path, host: Tor
 ) -> AsyncIterator[tuple[TorBrowser, int]]:
     """Yield a browser whose link to its tor adds `added_ms`, and the measured round trip in ms."""
     folder.mkdir()
     socks = folder / "socks"
-    slow = Line(partial(trio.open_unix_socket, client), added_ms, MBIT)
+    slow = Line(partial(trio.open_unix_socket, client), added_ms, mbit)
     async with _listening(socks, slow.serve), tor_browser(folder / "browser", socks) as browser:
         async with _onion(host, folder / "echo", _echo) as echo:
             round_trip = await _round_trip_ms(socks, echo)
@@ -184,9 +172,10 @@ async def _distant_browser(
 
 
 async def _measure(
-    folder: Path, rtts: Sequence[int], parts: Sequence[str], rounds: int
+    folder: Path, rtts: Sequence[int], mbit: float, parts: Sequence[str], rounds: int
 ) -> tuple[list[Row], list[AccessRow]]:
     rows, access_rows = list[Row](), list[AccessRow]()
+    programs = {"Lucid": THIS, "0.3.0": check_out_program("c0da4dcd", folder / "0.3.0")}
     async with (
         tor_network(folder / "net") as net,
         open_tor(ManagedTor(folder / "host", net.torrc), TorLimits()) as host,
@@ -198,9 +187,9 @@ async def _measure(
         for number, (added_ms, part) in enumerate(product(rtts, parts)):
             print(f"  {part}, Tor +{added_ms} ms", file=sys.stderr, flush=True)
             own = folder / str(number)
-            async with _distant_browser(own, added_ms, client.socks, host) as (browser, round_trip):
+            async with _distant_browser(own, added_ms, mbit, client.socks, host) as (browser, round_trip):
                 if part == "share":
-                    rows += await _compare(own, net.torrc, browser, host, added_ms, round_trip)
+                    rows += await _compare(own, net.torrc, browser, host, partial(Row, added_ms, round_trip), programs)
                 else:
                     access_rows.append(await measure_access(own, net.torrc, browser, rounds, added_ms, round_trip))
     return rows, access_rows
@@ -219,22 +208,37 @@ def _cells(row: Row) -> list[str]:
 
 
 def main(
-    _folder: Path, rounds: int, *, only: Sequence[str] = (), rtts: Sequence[int] = (), as_json: bool = False
+    _folder: Path,
+    rounds: int,
+    *,
+    only: Sequence[str] = (),
+    rtts: Sequence[int] = (),
+    mbit: float | None = None,
+    layouts: Sequence[int] = (),
+    sessions: int | None = None,
+    as_json: bool = False,
 ) -> None:
-    """Measure and print the chosen parts at each added round-trip time. `rounds` applies to unattended access."""
+    """Measure and print the chosen parts. `rounds` applies to unattended access."""
     parts = only or PARTS
     if unknown := sorted({*parts} - {*PARTS}):
         sys.exit(f"there is no part {unknown[0]}: choose from {', '.join(PARTS)}")
-    if "share" in parts and (missing := NOVNC.missing_programs):
+    if {"share", "distant"} & {*parts} and (missing := NOVNC.missing_programs):
         sys.exit(f"{' and '.join(missing)} not installed: run ./lucid bench link")
+    rows, access_rows, distant = [], [], {}
     with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as folder:
         share_x_cookie(Path(folder))
-        rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, parts, rounds)
+        if nearby := [part for part in parts if part != "distant"]:
+            rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, nearby, rounds)
+        if "distant" in parts:
+            distant = trio.run(measure_distant, Path(folder), layouts or LAYOUTS, sessions or SESSIONS)
     if as_json:
-        print(json.dumps([*map(asdict, rows), *map(asdict, access_rows)]))
+        samples = [{"product": name, **asdict(result)} for name, result in distant.items()]
+        print(json.dumps([*map(asdict, rows), *map(asdict, access_rows), *samples]))
         return
     if rows:
         header = ["", "link", "round trip ms", "reachable s", "first picture s", "key: scrolling", "× round trip"]
         table([header, *map(_cells, rows)])
     if access_rows:
         print_access(access_rows)
+    if distant:
+        print_distant(distant)

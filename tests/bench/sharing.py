@@ -43,7 +43,7 @@ class DecodingGuest:
 
     def __init__(self, stream: trio.SocketStream, invitation: Invitation, keys: KeyPair) -> None:
         self.seen: list[Seen] = []
-        self._stream, self._invitation, self._keys = stream, invitation, keys
+        self.stream, self._invitation, self._keys = stream, invitation, keys
         self._decoder: Any = None
         self._send_lock = trio.Lock()
 
@@ -53,12 +53,16 @@ class DecodingGuest:
 
     async def _send(self, kind: SharingMessageKind, content: bytes) -> None:
         async with self._send_lock:
-            await self._stream.send_all(SharingMessage(kind, content).pack())
+            await self.stream.send_all(SharingMessage(kind, content).pack())
 
     async def watch(self) -> None:
         """Run the session protocol from the greeting to the end."""
         await self._send(SharingMessageKind.HELLO, self._invitation.secret)
-        async for message in SharingMessageReader(self._stream.receive_some, PIECE_BYTES_MAX):
+        await self.follow()
+
+    async def follow(self) -> None:
+        """Answer the desktop's messages until the stream ends."""
+        async for message in SharingMessageReader(self.stream.receive_some, PIECE_BYTES_MAX):
             match message.kind:
                 case SharingMessageKind.TERMS:
                     of = json.loads(message.content)

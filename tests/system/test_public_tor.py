@@ -22,7 +22,8 @@ from node.tor.supervisor import open_tor
 from node.transport_setup import tor_limits
 from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import tor_browser
-from tests.node.tor.distant_network import delay_s, distant_network
+from tests.node.tor.distance_proxy import delay_s
+from tests.node.tor.distant_network import distant_network
 from tests.node.tor.echo import echo_at, echoed
 from tests.system import test_link
 from tests.system.homes import Homes, typed

@@ -1,0 +1,49 @@
+"""The layouts, stalls and seeds of `./lucid bench link --only distant`.
+
+Published: the consensus parameters (node/testbed/tor_network.py), and a median round trip to an onion service of 280 ms
+from Germany and about 430 ms over all of OnionPerf's vantage points, which the measured one should resemble.
+Source: a third party's summary of Tor Metrics' onionperf-latencies.csv for June to September 2026.
+
+Everything else is an assumption: the map and the relays' rates (tests/node/tor/distance_proxy.py), and the stalls.
+"""
+
+from random import Random
+from typing import Final, NamedTuple
+
+LAYOUTS: Final = (1, 2, 3)
+"""The seeds of the maps."""
+RELAYS: Final = 20
+SESSIONS: Final = 7
+"""The sessions of each product on each layout."""
+MBITS: Final = (4, 1)
+"""The rates of the guests' link, which alternate between sessions."""
+SETTLING_S: Final = 120.0
+CALM_KEYS: Final = 20
+STALLED_KEYS: Final = 60
+"""The keys that are typed without stalls, and then with them, about one per second."""
+STALL_EVERY_S: Final = 240.0
+STALL_S: Final = (1.0, 7.0)
+"""Each relay stalls at random, with this mean interval and this range of lengths. A circuit of six relays is then
+stalled for a tenth of the time.
+"""
+FREEZE_S: Final = 5.0
+"""The length of the stall that is aimed at the circuit in use."""
+
+
+class Stall(NamedTuple):
+    """The time for which one relay passes nothing on, in seconds from the first key."""
+
+    at: float
+    seconds: float
+    relay: int
+
+
+def stalls(layout: int, session: int, duration_s: float) -> list[Stall]:
+    """Return the stalls of one session in order. All products meet the same ones."""
+    draw, plan = Random(f"stalls {layout} {session}"), []
+    for relay in range(RELAYS):
+        at = draw.expovariate(1 / STALL_EVERY_S)
+        while at < duration_s:
+            plan.append(Stall(at, draw.uniform(*STALL_S), relay))
+            at += plan[-1].seconds + draw.expovariate(1 / STALL_EVERY_S)
+    return sorted(plan)
