@@ -25,6 +25,8 @@ from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.nursery import bare_nursery
 from node.net.serving import BACKLOG
+from node.sharing.calls import LINK
+from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -145,8 +147,9 @@ async def open_listener(
     async with bare_nursery() as outer:
         desktops = VirtualDesktops(home, outer, hidden)
         async with bare_nursery() as sessions:
-            visits = Visits(home, sessions, desktops, reports, keys.for_visit)
-            listener = AccessListener(home, keys, reports, desktops, visits, listening.socket.getsockname()[1], now)
+            port = listening.socket.getsockname()[1]
+            visits = Visits(home, sessions, desktops, reports, keys.for_visit, port)
+            listener = AccessListener(home, keys, reports, desktops, visits, port, now)
             gateway = AccessGateway(listener.sign_in, visits, log)
             await outer.start(gateway.server.run, listening, gateway.serve)
             yield listener
@@ -197,4 +200,5 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
     control = ControlServer(home.access_local, log)
     control.register(APPLY, apply)
     control.register(PROBE, probe)
+    control.register(LINK, lambda request: LinkApi(publication.tor).publish(request))
     return control

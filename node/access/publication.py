@@ -42,22 +42,23 @@ class Publication:
         self._log = log
         self._wanted: OnionService | None = None
         self._changed = trio.Event()
-        self._tor: Tor | None = None
+        self.tor: Tor | None = None
         self._progress = ""
         nursery.start_soon(self._run)
 
     @property
     def is_published(self) -> bool:
         """Whether tor has published the current address."""
-        return bool(self._tor and self._wanted and onion_of(self._wanted.seed) in self._tor.status().onions)
+        return bool(self.tor and self._wanted and onion_of(self._wanted.seed) in self.tor.status().onions)
 
     @property
     def problem(self) -> str:
         """What tor is waiting for, or why it fails."""
-        if self._wanted is None or self._tor is None:
+        if self._wanted is None or self.tor is None:
             return self._progress if self._wanted else ""
-        status = self._tor.status()
-        return "" if status.state is TorState.UP else f"tor: {status.reason or 'publishing the address'}"
+        status = self.tor.status()
+        is_fine = status.state is TorState.UP or (status.state is TorState.PUBLISHING and self.is_published)
+        return "" if is_fine else f"tor: {status.reason or 'publishing the address'}"
 
     def follow(self, record: AccessRecord | None) -> None:
         """Publish a record's address in place of any other. Without a record, tor is stopped."""
@@ -71,12 +72,12 @@ class Publication:
 
     async def probe(self) -> None:
         """Reach the gateway through Tor, as a device does. Raises UnavailableError."""
-        if self._tor is None or self._wanted is None or not self.is_published:
+        if self.tor is None or self._wanted is None or not self.is_published:
             raise UnavailableError(self.problem or "the address is not published")
         onion = onion_of(self._wanted.seed)
         try:
             with trio.fail_after(DIAL_S):
-                async with await self._tor.dial(onion, PORT, "access probe") as stream:
+                async with await self.tor.dial(onion, PORT, "access probe") as stream:
                     await send_request(stream, f"{onion}.onion", ACCESS_PATH, b"", SIGN_IN_BYTES_MAX)
         except (DialFailedError, NoHttp, trio.BrokenResourceError, trio.TooSlowError) as error:
             raise UnavailableError(str(error) or "the gateway does not answer") from error
@@ -94,7 +95,7 @@ class Publication:
                 self._log.warning("access.tor_failed", reason=str(error))
                 await trio.sleep(RETRY_S)
             finally:
-                self._tor = None
+                self.tor = None
 
     async def _serve(self, command_tor: CommandTor) -> None:
         """Follow the wanted address until there is none."""
@@ -106,7 +107,7 @@ class Publication:
             nursery.cancel_scope.cancel()
 
     async def _publish(self, command_tor: CommandTor) -> None:
-        tor = self._tor = await command_tor.connected(self._note_progress)
+        tor = self.tor = await command_tor.connected(self._note_progress)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._deliver_alerts, command_tor)
             while True:

@@ -128,6 +128,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         NodeId(bytes.fromhex(device.credential)) if device.factor is Factor.NODE_KEY else None,
         _notes(device, order),
         is_virtual,
+        int(order["gateway"]),
     )
     observer = _VisitObserver(home, channel, order["notice"])
     with trio.open_signal_receiver(signal.SIGTERM) as signals:

@@ -94,7 +94,10 @@ class DeviceSession:
 
 
 class Visits:
-    """Runs the visits in a nursery. `keys` returns the node's keys as an unencrypted vault, or raises CommandError."""
+    """Runs the visits in a nursery. `keys` returns the node's keys as an unencrypted vault, or raises CommandError.
+
+    `port` is that of the gateway.
+    """
 
     def __init__(
         self,
@@ -103,7 +106,9 @@ class Visits:
         desktops: VirtualDesktops,
         reports: AccessReports,
         keys: Callable[[], Awaitable[bytes]],
+        port: int,
     ) -> None:
+        self._port = port
         self._home = home
         self._nursery = nursery
         self._desktops = desktops
@@ -199,6 +204,7 @@ class Visits:
                         address=visit.address,
                         secret=visit.secret.hex(),
                         listener=str(fd),
+                        gateway=str(self._port),
                         notice=notice[:400],
                     )
                     visit.session = _checked(await channel.receive() or {"error": "the recorder has crashed"})

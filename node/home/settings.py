@@ -473,6 +473,12 @@ class Config:
         "0 means never. The old address works for 14 more days, and the next rotation waits until then.",
         _between(0, 3650),
     )
+    tor_several_circuits: bool = _setting(
+        "tor.several_circuits",
+        default=True,
+        description="Carry a shared desktop over the fastest of several circuits, with spares for when it stalls. "
+        "Either the owner or a guest who uses `connect` can turn this off, which shows fewer relays the session.",
+    )
     tor_allow_outdated: bool = _setting(
         "tor.allow_outdated",
         default=False,

@@ -94,7 +94,11 @@ class SharingMessageKind(IntEnum):
     """Guest: {x, y}, a place to show to the owner, or null to stop pointing."""
     DEVICE = ord("D")
     """Owner: {link, password, until}, with which this guest can return unattended. A node's key needs no password."""
+    CIRCUIT = ord("m")
+    """Both: a message that spreads the connection over several circuits (node.sharing.circuits.messages)."""
     # Files:
+    TRANSFER = ord("b")
+    """To a page, from whoever carries out its file transfers: the state of one."""
     LIST = ord("l")
     """Owner: the files that a guest may download, as [{name, size}]."""
     OFFER = ord("u")

@@ -9,7 +9,7 @@ from trio.testing import memory_stream_pair
 from node.net.http import PrefixedStream
 from node.sharing.guest import link_guest
 from node.sharing.guest.link_guest import LinkConnector, LinkVisit
-from node.sharing.links.gateway import GUEST_SILENCE_S
+from node.sharing.links.circuit_gateway import GUEST_SILENCE_S
 from node.sharing.protocol import DIALOG_S
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.node.sharing.linked import LinkedHarness

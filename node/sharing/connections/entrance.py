@@ -15,10 +15,15 @@ import trio
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
+from node.sharing.circuits.addresses import TemporaryAddresses
+from node.sharing.circuits.bundle import Circuit
+from node.sharing.circuits.messages import FEATURE
+from node.sharing.circuits.owner_bundle import OwnerBundle
 from node.sharing.connections.admission import ask_consent, check_room, name_in_manifest
 from node.sharing.connections.deliveries import Deliveries
 from node.sharing.connections.guest_list import ListedGuest
 from node.sharing.connections.guest_messages import handle_message
+from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.connections.guests import Guest, GuestRefusedError
 from node.sharing.files.file_transfer import TransferStream
 from node.sharing.files.shared_folder import SharedFiles
@@ -88,6 +93,10 @@ class Entrance:
     mark_link_guest: Callable[[NodeId], None] = lambda _node: None
     """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
     on_refused: Callable[[], None] = lambda: None
+    addresses: TemporaryAddresses | None = None
+    """Set if guests may use several circuits."""
+    bundles: dict[bytes, OwnerBundle] = field(default_factory=dict)
+    """The guests' connections, by the secret with which a circuit joins one."""
     streams: OpenStreams = field(default_factory=OpenStreams)
 
 
@@ -118,23 +127,40 @@ async def _serve_stream(entrance: Entrance, node: NodeId, stream: trio.abc.Strea
             await transfer(node, TransferStream(stream, reader), first)
     elif first.kind is not SharingMessageKind.HELLO:
         raise BadMessageError("the guest's connection did not start with a hello message")
-    elif guest := await _enter(entrance, node, stream, reader, first.content):
-        with entrance.streams.track():
-            await _host(entrance, guest, reader)
+    else:
+        await _serve_connection(entrance, node, Circuit(stream, reader), first.content)
+
+
+async def _serve_connection(entrance: Entrance, node: NodeId, first: Circuit, hello: bytes) -> None:
+    desktop = entrance.desktop
+    guest: Guest | None = None
+
+    def is_admitted() -> bool:
+        return guest in desktop.guests and not desktop.refusal(node, GuestChannel.VIDEO)
+
+    async with bare_nursery() as nursery:
+        bundle = OwnerBundle(first, nursery, node, entrance.addresses, is_admitted)
+        entrance.bundles[bundle.secret] = bundle
+        try:
+            if guest := await _enter(entrance, bundle, first, hello):
+                with entrance.streams.track():
+                    await _host(entrance, guest, bundle)
+        finally:
+            del entrance.bundles[bundle.secret]
+            bundle.close()
+        nursery.cancel_scope.cancel()
 
 
 async def _send(stream: trio.abc.Stream, kind: SharingMessageKind, fields: object) -> None:
     await stream.send_all(SharingMessage(kind, json.dumps(fields).encode()).pack())
 
 
-async def _enter(
-    entrance: Entrance, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, hello: bytes
-) -> Guest | None:
+async def _enter(entrance: Entrance, bundle: OwnerBundle, first: Circuit, hello: bytes) -> Guest | None:
     """Welcome a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
-    desktop = entrance.desktop
+    desktop, node, stream, reader = entrance.desktop, bundle.guest, first.stream, first.reader
     secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
     listed = desktop.redeem(secret, node)
-    guest = _guest_factory(entrance, hello)(node, desktop.now(), stream.send_all, watches=listed.watches)
+    guest = _guest_factory(entrance, hello)(node, desktop.now(), bundle.send_all, watches=listed.watches)
     guest.link = listed.link
     if desktop.grants.is_paused and not guest.gets_frames:
         await _send(stream, SharingMessageKind.RIGHTS, desktop.rights_of(guest))
@@ -167,6 +193,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
     desktop = entrance.desktop
     of = desktop.opening
     features = {"delivery": guest.deliveries, "chat": True, "resize": desktop.resize, "folders": entrance.files}
+    features[FEATURE] = entrance.addresses
     return {
         "watches": guest.watches,
         "network": of.network.hex(),
@@ -246,7 +273,7 @@ async def _await_admission(entrance: Entrance, guest: Guest) -> None:
         await desktop.disconnect([guest], NOT_ADMITTED)
 
 
-async def _host(entrance: Entrance, guest: Guest, reader: SharingMessageReader) -> None:
+async def _host(entrance: Entrance, guest: Guest, bundle: OwnerBundle) -> None:
     desktop = entrance.desktop
     try:
         async with bare_nursery() as nursery:
@@ -257,7 +284,7 @@ async def _host(entrance: Entrance, guest: Guest, reader: SharingMessageReader) 
 
             nursery.start_soon(serve)
             nursery.start_soon(_await_admission, entrance, guest)
-            async for message in reader:
+            async for message in bundle:
                 await handle_message(desktop, guest, message)
             nursery.cancel_scope.cancel()
     finally:

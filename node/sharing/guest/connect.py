@@ -16,7 +16,7 @@ from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.net.nursery import bare_nursery
 from node.network_spec.membership import no_network_error
-from node.sharing.guest.link_guest import ADVICE, LinkConnector, LinkVisit
+from node.sharing.guest.link_guest import ADVICE, LinkConnector, LinkVisit, open_temporary_circuit
 from node.sharing.guest.rdp_guest import RdpVisit
 from node.sharing.guest.request import ConnectRequest, GrantAccess
 from node.sharing.guest.sign_in import sign_in
@@ -27,6 +27,7 @@ from node.sharing.invitation import Invitation
 from node.sharing.links.link import PORT, DeviceLink, Link
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
 from node.sharing.tunnel import Arguments, Result
+from node.tor.transport import parse_multiaddr
 from node.wallet.vault import Secrets
 
 
@@ -103,7 +104,8 @@ class _Guest:
     stop: trio.Event
 
     async def by_link(self, link: Link | DeviceLink, secrets: Secrets) -> ConnectResult:
-        async with open_command_tor(self.home, self.home.config()) as tor:
+        config = self.home.config()
+        async with open_command_tor(self.home, config) as tor:
             if isinstance(link, DeviceLink) and link.client_key:
                 await (await tor.connected(self.observer.on_wait)).add_reader(link.onion, link.client_key)
             dialer = await tor.onion_dialer(self.observer.on_wait)
@@ -121,7 +123,8 @@ class _Guest:
                 self.observer.on_code(desktop.code)
             result = ConnectResult(desktop.owner, desktop.session, "" if device else desktop.code)
             named = replace(self, request=replace(self.request, name=self.request.name or device))
-            return await named._stay(partial(LinkVisit, connector, desktop), result, None)
+            create = partial(LinkVisit, connector, desktop, several_circuits=config.tor_several_circuits)
+            return await named._stay(create, result, None)
 
     async def through_daemon(self, target: Invitation | GrantAccess) -> ConnectResult:
         await trio.to_thread.run_sync(require_daemon, self.home)
@@ -130,8 +133,13 @@ class _Guest:
         else:
             invitation, grant = target, None
         accept = partial(accept_grant, Agreements(self.home.agreements), self._ask, invitation)
-        create = partial(RdpVisit if self.request.rdp else Visit, self._ask, invitation, agree=accept)
-        return await self._stay(create, ConnectResult(invitation.host, invitation.session), grant)
+        config = self.home.config()
+        spreads = config.tor_several_circuits and any(map(parse_multiaddr, invitation.addresses))
+        async with open_command_tor(self.home, config) as tor:
+            open_circuit = partial(open_temporary_circuit, tor) if spreads else None
+            kind = RdpVisit if self.request.rdp else Visit
+            create = partial(kind, self._ask, invitation, agree=accept, open_circuit=open_circuit)
+            return await self._stay(create, ConnectResult(invitation.host, invitation.session), grant)
 
     def _ask(self, call: DaemonCall[Arguments, Result], args: Arguments, fd: int | None) -> Result:
         try:

@@ -8,13 +8,16 @@ link, it resumes under the token of any WebSocket of the same guest, as long as 
 
     PUT files/ID/NAME?…        Upload the body. ID is random, and each query value is JSON. The answer is 200 with
                                {id, name} or 409 with {id, error}; both are final.
-    PUT files/ID/NAME?…&at=N   Resume: the body is the file from offset N. N is the last `at` that STATE reported for
+    PUT files/ID/NAME?…&at=N   Resume: the body is the file from offset N. N is the last `at` that TRANSFER gave for
                                this ID, or any lower number. This replaces an earlier request that still seems open.
     GET files/NAME             Download. The answer is 200 with an ETag, or 409 with the reason as text, which is final.
-                               If the body ends early, STATE says whether that is final.
+                               If the body ends early, TRANSFER says whether that is final.
     GET files/NAME             Resume, with `Range: bytes=N-` and `If-Range: ETAG`. The answer is 206, or 200 if N is 0.
                                This replaces an earlier request that still seems open.
     DELETE files/ID or NAME    Cancel an upload or a download. Abort its request only after the answer, which is 200.
+
+In TRANSFER messages to the page, an upload reports {id, at} and a download {id, at, size}. Both end with {id, name} or
+{id, error}. A download that can be resumed ends with {id, error, lost: true}.
 """
 
 import json
@@ -46,12 +49,6 @@ from node.sharing.files.filenames import clean
 from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, SharingMessageKind, SharingMessageReader
 
 FILES: Final = "files/"
-STATE: Final = b"b"
-"""The message type for a transfer's status on the viewer page.
-
-An upload reports {id, at} and a download {id, at, size}. Both end with {id, name} or {id, error}. A download that can
-be resumed ends with {id, error, lost: true}.
-"""
 TRANSFERS_MAX: Final = 2
 TIMEOUT_S: Final = 240.0
 """A transfer is abandoned after this long without progress."""
@@ -195,7 +192,7 @@ class GuestFiles:
     def __init__(
         self,
         way: Callable[[], AbstractAsyncContextManager[trio.abc.Stream]],
-        report: Callable[[bytes, Mapping[str, object]], Awaitable[None]],
+        report: Callable[[Mapping[str, object]], Awaitable[None]],
     ) -> None:
         """Create the handler. `way` opens a new stream to the desktop, and `report` reports progress to the page."""
         self._way = way
@@ -287,7 +284,7 @@ class GuestFiles:
                 outcome["name"] = (await self._persist(attempt, lambda: upload.moved)).get("name")
         except FileRefusedError as error:
             outcome["error"] = str(error)
-        await self._report(STATE, outcome)
+        await self._report(outcome)
         return outcome
 
     async def _get(self, connection: HttpConnection, page: _BrowserDownload, more: dict[str, object]) -> bool:
@@ -313,15 +310,15 @@ class GuestFiles:
             if request.is_cancelled:
                 raise FileRefusedError(CANCELLED)  # noqa: TRY301
         except _BrowserLostError:
-            await self._report(STATE, {"id": name, "error": LOST, "lost": True})
+            await self._report({"id": name, "error": LOST, "lost": True})
             return False
         except FileRefusedError as error:
-            await self._report(STATE, {"id": name, "error": str(error)})
+            await self._report({"id": name, "error": str(error)})
             return page.size is None and await connection.answer(409, f"{error}\n".encode())
         if request.scope.cancelled_caught:
             return False
         if is_file:
-            await self._report(STATE, {"id": name, "name": name})
+            await self._report({"id": name, "name": name})
         return await connection.end()
 
     @asynccontextmanager
@@ -331,7 +328,7 @@ class GuestFiles:
         async def report() -> None:
             while True:
                 if state := progress():
-                    await self._report(STATE, state)
+                    await self._report(state)
                 await trio.sleep(REPORT_S)
 
         async with bare_nursery() as nursery:

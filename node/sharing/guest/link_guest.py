@@ -1,8 +1,9 @@
 """The guest's side of a link, for `connect LINK`: it needs no daemon, and signs with the node's own key."""
 
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from typing import Final, NoReturn, cast
 
 import trio
@@ -10,6 +11,7 @@ from trio_websocket import HandshakeError, wrap_client_stream
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
+from node.command_tor import CommandTor
 from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.calls import ConsentArguments
@@ -17,10 +19,11 @@ from node.sharing.guest.silence import SILENCE_S, WatchedStream
 from node.sharing.guest.viewer import RightsMessage, Visit
 from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
-from node.sharing.links.link import Link
+from node.sharing.links.link import PORT, Link
 from node.sharing.links.link_handshake import GuestHandshake, LinkedDesktop
 from node.sharing.links.websocket_stream import WebSocketStream
 from node.sharing.protocol import DIALOG_S, BadMessageError, SharingMessageKind
+from node.tor.onion import BadOnionError, parse_onion
 from node.tor.socks import DialFailedError
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import consent
@@ -32,6 +35,48 @@ ADVICE: Final = "Check that it is still being shared, and that `share` has repor
 
 class _BrokenHandshakeError(UnavailableError):
     """The gateway was reached, but the circuit broke or went silent."""
+
+
+@contextmanager
+def _handshaking() -> Iterator[None]:
+    try:
+        with trio.fail_after(HANDSHAKE_S):
+            yield
+    except (HandshakeError, BadMessageError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
+        raise _BrokenHandshakeError("the desktop did not complete the link's handshake") from error
+
+
+@asynccontextmanager
+async def _open_socket(
+    dial: Callable[[], Awaitable[trio.SocketStream]], host: str, path: str, patience_s: Callable[[], float]
+) -> AsyncIterator[WebSocketStream]:
+    try:
+        stream = WatchedStream(await dial(), patience_s)
+    except DialFailedError as error:
+        raise UnavailableError(f"the link is unreachable: {error}") from error
+    async with stream, bare_nursery() as nursery:
+        with _handshaking():
+            plain = cast(trio.SocketStream, stream)  # the library uses only the methods of any stream
+            most = PIECE_BYTES_MAX + 5
+            connection = await wrap_client_stream(nursery, plain, host, f"{path}/desk", max_message_size=most)
+        nursery.start_soon(stream.ping_when_quiet, connection)
+        async with WebSocketStream(connection) as socket:
+            yield socket
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def open_temporary_circuit(
+    tor: CommandTor, temporary_address: Callable[[], Awaitable[str]]
+) -> AsyncIterator[WebSocketStream]:
+    """Open an additional circuit for a visit by invitation. Raises UnavailableError."""
+    host = await temporary_address()
+    try:
+        dial = partial((await tor.onion_dialer(lambda _progress: None)).dial, parse_onion(host), PORT, host)
+    except BadOnionError as error:
+        raise UnavailableError(str(error)) from error
+    async with _open_socket(dial, host, "", lambda: DIALOG_S) as socket:
+        yield socket
 
 
 class LinkConnector:
@@ -56,26 +101,14 @@ class LinkConnector:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[WebSocketStream, LinkedDesktop]]:
         """Open a stream until the context exits. Raises UnavailableError, or CheckFailedError if it is refused."""
-        try:
-            stream = WatchedStream(await self._dial(), lambda: self.patience_s)
-        except DialFailedError as error:
-            raise UnavailableError(f"the link is unreachable: {error}") from error
-        async with stream, bare_nursery() as nursery:
-            try:
-                with trio.fail_after(HANDSHAKE_S):
-                    address = self.link.address
-                    most = PIECE_BYTES_MAX + 5
-                    plain = cast(trio.SocketStream, stream)  # the library uses only the methods of any stream
-                    path = f"{self.link.path}/desk"
-                    connection = await wrap_client_stream(nursery, plain, address, path, max_message_size=most)
-                    socket = WebSocketStream(connection)
-                    desktop = await self._authenticate(socket)
-            except (HandshakeError, BadMessageError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
-                raise _BrokenHandshakeError("the desktop did not complete the link's handshake") from error
-            nursery.start_soon(stream.ping_when_quiet, connection)
-            async with socket:
-                yield socket, desktop
-            nursery.cancel_scope.cancel()
+        async with self.open_socket() as socket:
+            with _handshaking():
+                desktop = await self._authenticate(socket)
+            yield socket, desktop
+
+    def open_socket(self, _temporary_address: object = None) -> AbstractAsyncContextManager[WebSocketStream]:
+        """Open a WebSocket on a new circuit, without a handshake. Raises UnavailableError."""
+        return _open_socket(self._dial, self.link.address, self.link.path, lambda: self.patience_s)
 
     async def _authenticate(self, socket: WebSocketStream) -> LinkedDesktop:
         await socket.send(SharingMessageKind.KEY, self._handshake.hello())
@@ -100,9 +133,13 @@ class LinkVisit(Visit):
         *,
         name: str = "",
         file: VisitFile | None = None,
+        several_circuits: bool = False,
     ) -> None:
         invitation = Invitation(desktop.owner, (), desktop.session, connector.link.secret, Millis(0))
-        super().__init__(_no_daemon, invitation, print_line, _no_daemon, name=name, file=file)
+        open_circuit = connector.open_socket if several_circuits else None
+        super().__init__(
+            _no_daemon, invitation, print_line, _no_daemon, name=name, file=file, open_circuit=open_circuit
+        )
         self._connector = connector
         self.code = "" if connector.link.path else desktop.code  # nobody is at an unattended machine to compare it
 

@@ -27,6 +27,8 @@ from node.net.http import HttpConnection, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
+from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
+from node.sharing.circuits.messages import FEATURE
 from node.sharing.guest.guest_files import FILES, GuestFiles
 from node.sharing.guest.receipt_signer import COUNTERSIGN_S, ReceiptSigner
 from node.sharing.guest.visit_file import NO_STATEMENTS, VisitFile
@@ -37,14 +39,12 @@ from node.sharing.protocol import (
     BadMessageError,
     SharingMessage,
     SharingMessageKind,
-    SharingMessageReader,
 )
 from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget
 from node.sharing.viewer_file import send_viewer
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.policy import verify_policy
-from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
 CONNECTIONS_MAX: Final = 32
 TRY_AGAIN: Final = 1013
@@ -125,7 +125,11 @@ class Visit:
         *,
         name: str = "",
         file: VisitFile | None = None,
+        open_circuit: OpenCircuit | None = None,
     ) -> None:
+        self._open_circuit = open_circuit
+        """Set if the visit may use several circuits."""
+        self._may_spread = False
         self._ask = ask
         self._invitation = invitation
         self._print = print_line
@@ -254,7 +258,7 @@ class Visit:
         return scope.cancelled_caught
 
     async def _from_page(
-        self, data: bytes, page: Page, desktop: trio.abc.Stream, signer: ReceiptSigner
+        self, data: bytes, page: Page, desktop: GuestBundle, signer: ReceiptSigner
     ) -> SeenFrames | None:
         """Handle a message from the viewer. If it ends a sequence of displayed frames, return them for signing."""
         kind = data[0]
@@ -276,8 +280,9 @@ class Visit:
         return None
 
     async def _relay(self, page: Page) -> None:
-        async with self.open_stream() as desktop, bare_nursery() as nursery:
-            self._is_waiting = self._has_expired = self._has_sent_name = False
+        async with self.open_stream() as first, bare_nursery() as nursery:
+            desktop = GuestBundle(first, nursery)
+            self._is_waiting = self._has_expired = self._has_sent_name = self._may_spread = False
             send = partial(self._send_to_desktop, desktop)
             signer = ReceiptSigner(self._invitation.session, self.sign_receipt, send)
             if self.file:
@@ -306,7 +311,7 @@ class Visit:
                 await self._send_to_desktop(
                     desktop, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
                 )
-                async for message in SharingMessageReader(desktop.receive_some, PIECE_BYTES_MAX):
+                async for message in desktop:
                     if message.kind is SharingMessageKind.FRAME:
                         signer.note_frame(message.content)
                     if message.kind is SharingMessageKind.AGAIN:
@@ -320,7 +325,7 @@ class Visit:
                         nursery.start_soon(finish)
             nursery.cancel_scope.cancel()
 
-    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.abc.Stream) -> None:
+    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: GuestBundle) -> None:
         self._save(message)
         match message.kind:
             case SharingMessageKind.TERMS:
@@ -344,6 +349,8 @@ class Visit:
                 await self._welcomed(json.loads(message.content), page, desktop)
             case SharingMessageKind.RIGHTS:
                 self._note_admission(json.loads(message.content))
+            case SharingMessageKind.FRAME | SharingMessageKind.RDP if self._may_spread and self._open_circuit:
+                desktop.spread(self._open_circuit)
             case SharingMessageKind.NO if self._has_expired:
                 self._print(f"The connection has ended: {json.loads(message.content)}. {self.retry_advice}")
             case SharingMessageKind.NO:
@@ -353,9 +360,10 @@ class Visit:
                 pass
         await page.send_message(bytes((message.kind,)) + message.content)
 
-    async def _welcomed(self, welcome: WelcomeMessage, page: Page, desktop: trio.abc.Stream) -> None:
+    async def _welcomed(self, welcome: WelcomeMessage, page: Page, desktop: GuestBundle) -> None:
         self._network = welcome["network"]
         self._reports_failure = False
+        self._may_spread = FEATURE in welcome.get("features", ())
         self._print("Connected. The session is recorded, and your node has signed the notice.")
         await self._send_name(desktop)
         if self.code:
@@ -365,7 +373,7 @@ class Visit:
                 raise CheckFailedError(NO_STATEMENTS)
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.OPTIONS, b'["delivery"]'))
 
-    async def _send_name(self, desktop: trio.abc.Stream) -> None:
+    async def _send_name(self, desktop: GuestBundle) -> None:
         if self.name and not self._has_sent_name:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
         self._has_sent_name = True
@@ -430,13 +438,13 @@ class Visit:
             async with self._one_page:
                 pass
 
-    async def _send_to_page(self, kind: bytes, status: Mapping[str, object]) -> None:
+    async def _send_to_page(self, status: Mapping[str, object]) -> None:
         """Send a file transfer's status to the current page."""
         with suppress(ConnectionClosed):
             if self._page is not None:
-                await self._page.send_message(kind + json.dumps(status).encode())
+                await self._page.send_message(bytes((SharingMessageKind.TRANSFER,)) + json.dumps(status).encode())
 
-    async def _send_to_desktop(self, desktop: trio.abc.Stream, message: SharingMessage) -> None:
+    async def _send_to_desktop(self, desktop: GuestBundle, message: SharingMessage) -> None:
         async with self._sending:
             await desktop.send_all(message.pack())
 

@@ -21,3 +21,5 @@ class DeviceVisit:
     """The sentences about the device and its desktop for the manifest."""
     is_virtual: bool
     """Whether the display is the device's own, which follows its window's size and has no owner to show anything to."""
+    gateway_port: int
+    """The loopback port of that process, to which temporary addresses lead."""

@@ -21,6 +21,7 @@ from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
+from node.sharing.circuits.addresses import TemporaryAddresses
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import GuestChannel
@@ -39,6 +40,7 @@ from node.sharing.host.request import FPS, ShareRequest
 from node.sharing.host.resizing import DisplayResizer
 from node.sharing.host.sockets import accept_guests, serve_owner
 from node.sharing.host.takeover import take_over_display, takeover_reason
+from node.sharing.host.temporary_onions import TemporaryOnions
 from node.sharing.indicator.view import SharedArea
 from node.sharing.input.devices import Devices
 from node.sharing.invitation import Invitation
@@ -98,6 +100,7 @@ class SharingHost:
         self._files = self._create_files()
         on_refused = RefusedGuests(recorder.now, partial(queue_alert, home)).note
         may_see_rdp = partial(desktop.wait_until_allowed, channel=GuestChannel.RDP)
+        self._onions = self._create_onions() if home.config().tor_several_circuits else None
         self._entrance = Entrance(
             desktop,
             files=self._files,
@@ -106,6 +109,7 @@ class SharingHost:
             keep_participants=partial(save_participants, folder),
             mark_link_guest=self._mark_link_guest,
             on_refused=on_refused,
+            addresses=self._onions and TemporaryAddresses(self._onions.host),
         )
         is_link = context.request.link
         self._links = LinkSharing(self._entrance, context.identity, observer, context.device) if is_link else None
@@ -151,6 +155,12 @@ class SharingHost:
             on_used_up=lambda right: context.observer.say(f"`{right}` was allowed once, and has ended."),
             asks=context.request.admit == "ask",
         )
+
+    def _create_onions(self) -> TemporaryOnions:
+        context = self._context
+        if context.device:  # the listener must see these circuits, or it would take the device for absent
+            return TemporaryOnions(context.home.access_local, None, context.device.gateway_port)
+        return TemporaryOnions(context.home.path, context.tor if context.request.link else None)
 
     def _create_files(self) -> SharedFiles:
         named = self._context.request.files
@@ -203,6 +213,8 @@ class SharingHost:
         if self._consent:
             nursery.start_soon(self._consent.follow)
         await nursery.start(accept_guests, partial(serve_guest, self._entrance), folder / GUESTS)
+        if self._onions and not context.device:
+            await nursery.start(self._onions.serve, self._entrance)
         if self._links is None:
             await nursery.start(accept_guests, self._reconnect.serve, folder / AGAIN)
             nursery.start_soon(self._publish_address)

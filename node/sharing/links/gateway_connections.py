@@ -14,6 +14,7 @@ import trio
 
 from consensus.ids import NodeId
 from node.net.http import HttpConnection, HttpRequest, NoHttp
+from node.sharing.circuits.owner_bundle import CIRCUITS_MAX
 
 _CORS: Final = (
     (b"access-control-allow-origin", b"*"),
@@ -26,7 +27,7 @@ STRANGERS_MAX: Final = 64
 STRANGER_BYTES_MAX: Final = 32 << 10
 STRANGER_S: Final = 60.0
 """How long a connection may stay unauthenticated. It includes the download of the viewer."""
-GUEST_CONNECTIONS_MAX: Final = 8
+GUEST_CONNECTIONS_MAX: Final = CIRCUITS_MAX + 8
 
 
 class GatewayConnection(trio.abc.Stream):

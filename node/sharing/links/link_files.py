@@ -1,9 +1,8 @@
 """The file transfers of the browsers that come through a link. They outlast a WebSocket, so that they can resume."""
 
-import json
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from math import inf
 from typing import Final
 
@@ -12,21 +11,25 @@ import trio
 from consensus.ids import NodeId
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.guest.guest_files import GuestFiles
-from node.sharing.links.websocket_stream import WebSocketStream
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.protocol import SharingMessageKind
 
 _TOKENS_KEPT: Final = 16
 """A browser retries its own downloads at their first URL, so the tokens of a guest's earlier WebSockets stay valid."""
 
 
 class _GuestTransfers:
-    """One guest's transfers, tokens and open WebSockets, oldest first."""
+    """One guest's transfers, its tokens, oldest first, and the number of its open connections."""
 
-    def __init__(self, guest: NodeId, streams: trio.MemorySendChannel[tuple[NodeId, trio.SocketStream]]) -> None:
+    def __init__(
+        self, guest: NodeId, desktop: SharedDesktop, streams: trio.MemorySendChannel[tuple[NodeId, trio.SocketStream]]
+    ) -> None:
         self._guest = guest
+        self._desktop = desktop
         self._streams = streams
         self.files = GuestFiles(self._open_stream, self._report)
         self.tokens = deque[str](maxlen=_TOKENS_KEPT)
-        self.sockets = list[WebSocketStream]()
+        self.connections = 0
 
     @asynccontextmanager
     async def _open_stream(self) -> AsyncIterator[trio.SocketStream]:
@@ -35,10 +38,10 @@ class _GuestTransfers:
         async with ours:
             yield ours
 
-    async def _report(self, kind: bytes, state: Mapping[str, object]) -> None:
-        for socket in self.sockets[-1:]:
-            with suppress(trio.BrokenResourceError):
-                await socket.send(kind[0], json.dumps(state).encode())
+    async def _report(self, state: Mapping[str, object]) -> None:
+        for connection in self._desktop.connections:
+            if connection.node == self._guest:
+                connection.enqueue(SharingMessageKind.TRANSFER, state)
 
 
 class LinkFiles:
@@ -56,19 +59,19 @@ class LinkFiles:
                 nursery.start_soon(serve_guest, self._entrance, guest, stream)
 
     @contextmanager
-    def connected(self, guest: NodeId, token: str, socket: WebSocketStream) -> Iterator[None]:
-        """Accept an authenticated guest's tokens while the block runs, and report progress on `socket`."""
-        transfers = self._guests.setdefault(guest, _GuestTransfers(guest, self._streams))
+    def connected(self, guest: NodeId, token: str) -> Iterator[None]:
+        """Accept an authenticated guest's tokens while the block runs."""
+        transfers = self._guests.setdefault(guest, _GuestTransfers(guest, self._entrance.desktop, self._streams))
         transfers.tokens.append(token)
-        transfers.sockets.append(socket)
+        transfers.connections += 1
         try:
             yield
         finally:
-            transfers.sockets.remove(socket)
+            transfers.connections -= 1
 
     def find(self, token: str) -> tuple[NodeId, GuestFiles] | None:
         """Return the connected guest who was given a token, and that guest's transfers."""
         for guest, transfers in self._guests.items():
-            if transfers.sockets and token in transfers.tokens:
+            if transfers.connections and token in transfers.tokens:
                 return guest, transfers.files
         return None

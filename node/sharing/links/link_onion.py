@@ -31,7 +31,7 @@ async def publish_link(
     `report` receives tor's progress and outages. If the daemon stops, the command's own tor takes over the address.
     """
     with suppress(CommandError, OSError):
-        await _through_daemon(home, seed, port, report, reachable)
+        await publish_through(home, seed, port, report, reachable)
     own = await tor.connected(report)
 
     async def published() -> None:
@@ -69,10 +69,10 @@ async def _report_outages(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> N
         status = await tor.changed(status)
 
 
-async def _through_daemon(
+async def publish_through(
     home: Path, seed: bytes, port: int, report: Callable[[str], None], reachable: Callable[[], None]
 ) -> None:
-    """Have the daemon publish the service for as long as it can. Raises CommandError if it cannot."""
+    """Have the process whose control socket is in `home` publish the service while it can. Raises CommandError."""
     ours, theirs = socket.socketpair()
     token = trio.lowlevel.current_trio_token()
 
@@ -92,7 +92,7 @@ async def _through_daemon(
 
 
 class LinkApi:
-    """The daemon's call that lends its tor to `share --link`."""
+    """The call with which the daemon, or the listener of unattended access, lends its tor to a shared session."""
 
     def __init__(self, tor: Tor | None) -> None:
         self._tor = tor

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from node.sharing.files import shared_folder
-from node.sharing.guest.guest_files import STATE
 from node.sharing.links.link_handshake import GuestHandshake
+from node.sharing.protocol import SharingMessageKind
 from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.rights import Right
 from tests.node.sharing.linked import linked_desktop
@@ -58,7 +58,10 @@ class Browser:
     async def start_upload(self, ident):
         """Send half of a file, and return the connection once the desktop has that half."""
         stream = await self.open(f"PUT {ident}/a", f"content-length: {len(CONTENT)}", body=CONTENT[:HALF])
-        while await self.socket.receive() != (STATE[0], json.dumps({"id": ident, "at": HALF}).encode()):
+        while await self.socket.receive() != (
+            SharingMessageKind.TRANSFER,
+            json.dumps({"id": ident, "at": HALF}).encode(),
+        ):
             pass
         return stream
 

@@ -79,7 +79,7 @@ class TransferHarness:
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
 
-    async def record_event(self, _kind: bytes, event: dict[str, Any]) -> None:
+    async def record_event(self, event: dict[str, Any]) -> None:
         self.events.append(event)
 
     async def request(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:

@@ -3,6 +3,7 @@ import { pastesDesktop } from "./clipboard/source.ts"
 import { held, newest } from "./input/staleness.ts"
 import { decoderName } from "./video/playback.ts"
 import { monitors, zoom } from "./video/view.ts"
+import { circuits } from "./visit/connection.ts"
 import { visitFile } from "./visit/evidence.ts"
 import { type Outcome, on, visit } from "./visit/state.ts"
 
@@ -11,6 +12,7 @@ export function setUpDiagnostics(): void {
   on("frameDone", (_number, outcome) => frames[outcome]++)
   const snapshot = () => ({
     ...visit,
+    circuits: circuits(),
     decoder: decoderName(),
     fileBytes: visitFile.size,
     frames,

@@ -49,3 +49,8 @@ export function parseLink(text: string): Link | DeviceLink {
   if (access) return { host, deviceSecret: bytes }
   return { host, secret: bytes.slice(0, 16), ownerPrefix: bytes.slice(16, 32) }
 }
+
+/** Return whether a host from the desktop is of the same kind as the link's, so that it cannot lead out of Tor. */
+export function isAlike(host: string, linkHost: string): boolean {
+  return (linkHost.endsWith(".onion") ? /^[a-z2-7]{56}\.onion$/ : /^127\.0\.0\.1:\d+$/).test(host)
+}

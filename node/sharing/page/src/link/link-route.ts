@@ -7,7 +7,7 @@ import { closeConnection, endVisit, type Failure, onMessage, type Route, send, s
 import { askConsent } from "../visit/consent.ts"
 import { Kind, type Welcome } from "../visit/protocol.ts"
 import { on, update, visit } from "../visit/state.ts"
-import type { Link } from "./address.ts"
+import { isAlike, type Link } from "./address.ts"
 import { Identity } from "./identity.ts"
 import { RECEIPT_MS, Receipts } from "./receipts.ts"
 import { NEW_CIRCUIT, SilenceWatch } from "./silence.ts"
@@ -109,6 +109,9 @@ export class LinkRoute implements Route {
     on("ended", () => this.proven?.receipts.sign())
     setInterval(() => this.proven?.receipts.sign(), RECEIPT_MS)
   }
+
+  readonly circuitUrl = (host: string): string | undefined =>
+    isAlike(host, this.link.host) ? `ws://${host}${this.link.device?.path ?? ""}/desk` : undefined
 
   accepts(kind: string): boolean {
     return kind === Kind.no || (this.proven ? kind !== Kind.link : kind === Kind.link)

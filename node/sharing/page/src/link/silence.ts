@@ -1,4 +1,4 @@
-// Notices that nothing arrives from the desktop. A page cannot get a new circuit, so only the guest can act on that.
+// Notices that nothing arrives from the desktop. A page cannot get a new circuit alone, so only the guest can act on that.
 
 /** As in node/sharing/guest/silence.py. The desktop sends its status every 5 seconds. */
 const SILENCE_MS = 60_000

@@ -1,9 +1,10 @@
-// The WebSocket to the desktop: sends and dispatches messages, and reconnects until the visit ends.
+// The connection to the desktop: sends and dispatches messages, and reconnects until the visit ends.
 import { type Bytes, fromUtf8, join, utf8 } from "../bytes.ts"
+import { Bundle, type CircuitUrl } from "../circuits/bundle.ts"
 import { setText, setVisible } from "../dom.ts"
 import { dismissNote, hideCard, setStatus, showCard } from "../notices.ts"
 import { Kind, type Rights, type Welcome } from "./protocol.ts"
-import { emit, update, visit } from "./state.ts"
+import { emit, offers, update, visit } from "./state.ts"
 
 /** The close code with which the guest's node says that another tab has taken over. */
 const REPLACED = 4000
@@ -11,6 +12,8 @@ const REPLACED = 4000
 /** The way to the desktop: through the guest's own node, or straight to the owner's gateway. */
 export interface Route {
   readonly socketUrl: string
+  /** Set if the page itself reaches the desktop through Tor, and so can use several circuits. */
+  readonly circuitUrl?: CircuitUrl
   /** The prefix of the URLs of uploads and downloads. */
   readonly filesUrl: string
   /** Whether these URLs are on this computer. The guest's node then resumes transfers itself. */
@@ -37,7 +40,7 @@ export interface Failure {
 
 const handlers = new Map<string, ((content: Bytes) => void)[]>()
 let route: Route
-let socket: WebSocket | null = null
+let bundle: Bundle | null = null
 let attempts = 0
 let failingSince = 0
 let hasResponded = false
@@ -46,6 +49,7 @@ let hasExpired = false
 let retryTimer = 0
 
 export const currentRoute = (): Route => route
+export const circuits = (): string[] => bundle?.circuits ?? []
 
 export function onMessage(kind: Kind, handler: (content: Bytes) => void): void {
   handlers.set(kind, [...(handlers.get(kind) ?? []), handler])
@@ -57,8 +61,7 @@ export function onJson<Content>(kind: Kind, handler: (content: Content) => void)
 
 /** Send a message, or drop it if there is no connection. */
 export function send(kind: Kind, content: Bytes | string): void {
-  if (socket?.readyState !== WebSocket.OPEN) return
-  socket.send(join(utf8(kind), typeof content === "string" ? utf8(content) : content))
+  bundle?.send(join(utf8(kind), typeof content === "string" ? utf8(content) : content))
 }
 
 export function sendJson(kind: Kind, content: unknown): void {
@@ -67,7 +70,7 @@ export function sendJson(kind: Kind, content: unknown): void {
 
 /** Close the connection without waiting for the other side. Unless the visit is over, a new one follows. */
 export function closeConnection(): void {
-  if (socket) onClosed(socket, 1000, "")
+  bundle?.close()
 }
 
 /** End the visit. The connection stays open for the owner's last statement. `button` labels a way back, if any. */
@@ -91,12 +94,7 @@ export function connect(): void {
   setVisible("here", false)
   hasExpired = false
   update({ isOver: false })
-  const opened = new WebSocket(route.socketUrl)
-  socket = opened
-  opened.binaryType = "arraybuffer"
-  opened.onopen = () => emit("opened")
-  opened.onmessage = (event) => dispatch(new Uint8Array(event.data))
-  opened.onclose = (event) => onClosed(opened, event.code, event.reason)
+  bundle = new Bundle(new WebSocket(route.socketUrl), { onOpened: () => emit("opened"), onMessage: dispatch, onClosed })
 }
 
 function dispatch(message: Bytes): void {
@@ -106,12 +104,11 @@ function dispatch(message: Bytes): void {
   hasResponded = true
   emit("received", kind)
   for (const handler of handlers.get(kind) ?? []) handler(message.subarray(1))
+  if (kind === Kind.frame && route.circuitUrl && offers("circuits")) bundle?.spread(route.circuitUrl)
 }
 
-function onClosed(closed: WebSocket, code: number, reason: string): void {
-  closed.onopen = closed.onmessage = closed.onclose = null
-  closed.close()
-  socket = null
+function onClosed(code: number, reason: string): void {
+  bundle = null
   update({ isAdmitted: false, isWaiting: false, suspended: "", isGap: false })
   emit("closed")
   if (visit.isOver) return
@@ -135,7 +132,7 @@ function scheduleRetry(reason: string): void {
 async function retry(): Promise<void> {
   const timer = retryTimer
   const isWorthTrying = attempts < 2 || !route.isWorthTrying || (await route.isWorthTrying())
-  if (timer !== retryTimer || socket || visit.isOver) return // the guest has acted meanwhile
+  if (timer !== retryTimer || bundle || visit.isOver) return // the guest has acted meanwhile
   if (isWorthTrying) connect()
   else scheduleRetry("")
 }

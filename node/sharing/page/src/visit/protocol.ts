@@ -3,12 +3,13 @@
 import type { Right } from "./right-names.ts"
 
 export type { Right }
-export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume"
+export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume" | "circuits"
 
 export const Kind = {
   again: "G",
   ask: "A",
   chat: "c",
+  circuit: "m",
   consent: "C",
   copied: "X",
   delivery: "v",

@@ -1,0 +1,179 @@
+"""The guest's decisions about its circuits, without I/O: which one carries the picture, and when to dial or close one.
+
+Every circuit is pinged at the same moments, and is judged only against the others. A suspended owner or a lost link
+silences them all, and so causes no switch. The viewer has the same rules, in page/src/circuits/choice.ts.
+"""
+
+from collections import deque
+from collections.abc import Hashable
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final, Generic, NamedTuple, TypeVar
+
+Key = TypeVar("Key", bound=Hashable)
+
+TICK_MS: Final = 100
+PING_MS: Final = 400
+GRACE_MS: Final = 200
+"""How long the chosen circuit may deliver nothing after another has answered a ping that it has not."""
+AVOID_MS: Final = 10_000
+"""How long a circuit that has stalled is not chosen for its speed."""
+DRAIN_MS: Final = 2_000
+"""How long a circuit stays open after the picture has left it, for the frames that are on their way."""
+DEAD_MS: Final = 10_000
+"""How far a circuit's answers may lag behind another's before it is closed."""
+SHARED_STALL_MS: Final = 2_000
+"""A silence of all circuits that lasts this long suggests that they share a relay."""
+SAMPLES_MIN: Final = 4
+SAMPLES_KEPT: Final = 25
+"""A circuit's round trip is the shortest of its recent ones, which leaves out the queues of the moment."""
+GAIN_MS: Final = 10
+CANDIDATES: Final = 8
+OPEN_MAX: Final = 4
+KEPT: Final = 3
+"""The chosen circuit and two spares. One spare would too often share a guard with it."""
+REPLACE_MS: Final = 60_000
+REPLACE_LAST_SPARE_MS: Final = 10_000
+"""The pauses between dials after the candidates. They double with each failure in a row, up to DOUBLINGS times."""
+DOUBLINGS: Final = 5
+
+
+class Step(NamedTuple, Generic[Key]):
+    """What the guest must do now."""
+
+    pings: bool
+    dials: bool
+    closes: list[Key]
+
+
+@dataclass(slots=True)
+class _Record:
+    answered: int
+    """The time of the newest ping that the circuit has answered."""
+    samples: deque[int] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
+    stalled_at: float = -inf
+    left_at: float = -inf
+
+
+class CircuitChoice(Generic[Key]):
+    """Chooses among the circuits of one connection. Times are milliseconds on a monotonic clock.
+
+    The first circuit is given up once two others are measured, because file transfers use it.
+    """
+
+    def __init__(self, first: Key, now: int) -> None:
+        self.chosen = self._first = first
+        self.number = 1
+        """Counts the choices, so that the owner can ignore one that a stalled circuit delivers late."""
+        self._records = {first: _Record(now)}
+        self._pinged_at = self._dialled_at = -inf
+        self._doubted_at = inf
+        self._heard_at = now
+        self._dials = self._dialling = self._failures = 0
+        self._was_all_silent = False
+
+    def on_dialled(self, now: int, circuit: Key | None) -> None:
+        """Add the circuit that a dial has opened, or note that the dial has failed."""
+        self._dialling -= 1
+        if circuit is None:
+            self._failures += 1
+        else:
+            self._records[circuit] = _Record(now)
+
+    def on_closed(self, now: int, circuit: Key) -> None:
+        """Forget a circuit. If it was the chosen one, choose the best of those that have answered lately."""
+        if (record := self._records.pop(circuit, None)) is None:
+            return
+        self._failures += not record.samples
+        if circuit == self.chosen and self._records:
+            newest = max(other.answered for other in self._records.values())
+            self._choose(now, self._answering_since(newest - PING_MS)[0])
+
+    def on_heard(self, now: int, circuit: Key) -> None:
+        """Note that a circuit has delivered any message."""
+        self._heard_at = now
+        if circuit == self.chosen:
+            self._doubted_at = inf
+
+    def on_pong(self, now: int, circuit: Key, sent: int) -> None:
+        """Note the answer to the ping that was sent at a time."""
+        if (record := self._records.get(circuit)) is None or not record.answered <= sent <= now:
+            return
+        if not record.samples:
+            self._failures = 0
+        record.answered = sent
+        record.samples.append(now - sent)
+        if sent > self._records[self.chosen].answered:
+            self._doubted_at = min(self._doubted_at, now)
+
+    def tick(self, now: int) -> Step[Key]:
+        """Decide what is due. Call this every TICK_MS, and when a circuit has closed."""
+        if not self._records:
+            return Step(pings=False, dials=False, closes=[])
+        self._reconsider(now)
+        closes = self._losers(now)
+        for circuit in closes:
+            self.on_closed(now, circuit)
+        if pings := now - self._pinged_at >= PING_MS:
+            self._pinged_at = now
+        if dials := self._may_dial(now):
+            self._dials, self._dialling, self._dialled_at = self._dials + 1, self._dialling + 1, now
+        return Step(pings, dials, closes)
+
+    def _round_trip(self, circuit: Key) -> float:
+        samples = self._records[circuit].samples
+        return min(samples) if len(samples) >= SAMPLES_MIN else inf
+
+    def _measured(self) -> list[Key]:
+        """Return the circuits whose round trip is known, the best first."""
+        return sorted((one for one in self._records if self._round_trip(one) < inf), key=self._round_trip)
+
+    def _answering_since(self, time: int) -> list[Key]:
+        """Return the circuits that have answered a ping of that time or a later one, the best first."""
+        return sorted((one for one, record in self._records.items() if record.answered >= time), key=self._round_trip)
+
+    def _is_first_unwanted(self) -> bool:
+        return self._first in self._records and len({*self._measured()} - {self._first}) >= 2
+
+    def _choose(self, now: int, circuit: Key) -> None:
+        if former := self._records.get(self.chosen):
+            former.left_at = now
+        self.chosen, self.number = circuit, self.number + 1
+        self._doubted_at, self._pinged_at = inf, -inf
+
+    def _reconsider(self, now: int) -> None:
+        current = self._records[self.chosen]
+        if now - self._doubted_at >= GRACE_MS:
+            if ahead := [one for one in self._answering_since(current.answered + 1) if self._records[one].samples]:
+                current.stalled_at = now
+                self._choose(now, ahead[0])
+            return
+        unwanted = self._first if self._is_first_unwanted() else None
+        to_beat = inf if self.chosen == unwanted else self._round_trip(self.chosen) - GAIN_MS
+        for circuit in self._answering_since(current.answered - PING_MS * (self.chosen == unwanted)):
+            is_steady = now - self._records[circuit].stalled_at >= AVOID_MS
+            if circuit not in {self.chosen, unwanted} and is_steady and self._round_trip(circuit) < to_beat:
+                self._choose(now, circuit)
+                return
+
+    def _losers(self, now: int) -> list[Key]:
+        newest = max((record.answered for record in self._records.values() if record.samples), default=0)
+        losers = [one for one, record in self._records.items() if newest - record.answered > DEAD_MS]
+        ranked = self._measured()
+        if self._is_first_unwanted():
+            ranked = [one for one in ranked if one != self._first]
+            losers.append(self._first)
+        losers += ranked[KEPT - (self._dials < CANDIDATES) :]
+        is_all_silent = now - self._heard_at >= SHARED_STALL_MS
+        if is_all_silent and not self._was_all_silent and now - self._dialled_at >= REPLACE_MS:
+            losers += [one for one in ranked if one != self.chosen][KEPT - 2 :]  # its successor may take other relays
+        self._was_all_silent = is_all_silent
+        drained = (one for one in dict.fromkeys(losers) if now - self._records[one].left_at >= DRAIN_MS)
+        return [one for one in drained if one != self.chosen]
+
+    def _may_dial(self, now: int) -> bool:
+        count = len(self._records) + self._dialling
+        if self._dials < CANDIDATES:
+            return count < OPEN_MAX
+        pause = (REPLACE_MS if count > 1 else REPLACE_LAST_SPARE_MS) * 2 ** min(self._failures, DOUBLINGS)
+        return count < KEPT and now - self._dialled_at >= pause

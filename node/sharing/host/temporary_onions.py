@@ -1,0 +1,48 @@
+"""Publishes a session's temporary onion addresses, with the tor that carries the session itself."""
+
+import os
+from pathlib import Path
+
+import trio
+
+from node.command_tor import CommandTor
+from node.net.serving import BACKLOG
+from node.sharing.circuits.addresses import Announce
+from node.sharing.connections.entrance import Entrance
+from node.sharing.links.circuit_gateway import CircuitGateway
+from node.sharing.links.link_onion import publish_link, publish_through
+from node.tor.onion import onion_of
+
+
+class TemporaryOnions:
+    """`lender` is the directory of the process that is asked for its tor, and `own` is used if that has none.
+
+    The addresses lead to the loopback port `port`, or to that of `serve`.
+    """
+
+    def __init__(self, lender: Path, own: CommandTor | None, port: int = 0) -> None:
+        self._lender = lender
+        self._own = own
+        self._port = port
+
+    async def serve(self, entrance: Entrance, *, task_status: trio.TaskStatus[None]) -> None:
+        """Accept additional circuits until cancelled."""
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=BACKLOG)
+        self._port = listener.socket.getsockname()[1]
+        await CircuitGateway(entrance).run(listener, task_status=task_status)
+
+    async def host(self, announce: Announce) -> None:
+        """Keep a new address published until cancelled. Raises CommandError or OSError."""
+        seed = os.urandom(32)
+
+        def on_reachable() -> None:
+            announce(f"{onion_of(seed)}.onion")
+
+        if self._own is None:
+            await publish_through(self._lender, seed, self._port, _ignore, on_reachable)
+        else:
+            await publish_link(self._lender, self._own, seed, self._port, _ignore, on_reachable)
+
+
+def _ignore(_progress: str) -> None:
+    """Report nothing: the session works without these addresses."""

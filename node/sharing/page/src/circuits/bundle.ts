@@ -1,0 +1,171 @@
+// A connection to the desktop: one WebSocket, or after `spread` several, each on its own Tor circuit.
+// Tor Browser uses one circuit per onion address, so the page asks the desktop for a temporary address for each.
+import { type Bytes, fromUtf8 } from "../bytes.ts"
+import { Kind } from "../visit/protocol.ts"
+import { CircuitChoice, TICK_MS } from "./choice.ts"
+import { type CircuitMessage, pack, Type, unpack } from "./messages.ts"
+import { Incoming, Outgoing } from "./stream.ts"
+
+/** PUBLISH_S in node/sharing/circuits/addresses.py. */
+const PUBLISH_MS = 120_000
+
+export interface BundleListener {
+  onOpened(): void
+  onMessage(message: Bytes): void
+  /** Called once, when the last WebSocket has closed. */
+  onClosed(code: number, reason: string): void
+}
+
+/** Returns the URL of the WebSocket behind a temporary address, or nothing if the page must not go there. */
+export type CircuitUrl = (host: string) => string | undefined
+
+const now = (): number => Math.round(performance.now())
+
+function discard(socket: WebSocket): void {
+  socket.onopen = socket.onmessage = socket.onclose = null
+  socket.close()
+}
+
+export class Bundle {
+  private sockets: WebSocket[]
+  private readonly choice: CircuitChoice<WebSocket>
+  private readonly outgoing = new Outgoing()
+  private readonly incoming = new Incoming()
+  private urlOf: CircuitUrl | null = null
+  private secret: Bytes | null = null
+  private ticker = 0
+  private addresses = 0
+  /** The dials under way, by the number of their address. */
+  private readonly dials = new Map<number, { timer: number; socket?: WebSocket }>()
+
+  constructor(
+    first: WebSocket,
+    private readonly listener: BundleListener,
+  ) {
+    this.sockets = [first]
+    this.choice = new CircuitChoice(first, now())
+    this.listen(first)
+    first.onopen = () => listener.onOpened()
+  }
+
+  /** The URLs of the circuits, starting with the one that carries the picture. */
+  get circuits(): string[] {
+    return [...new Set([this.choice.chosen, ...this.sockets])].map(({ url }) => url)
+  }
+
+  /** Send a message on all circuits, or drop it if the connection is not open. */
+  send(message: Bytes): void {
+    for (const piece of this.urlOf ? this.outgoing.add(message) : [message]) {
+      for (const socket of this.sockets) sendOn(socket, piece)
+    }
+  }
+
+  /** Start to use several circuits, which the desktop must have offered. */
+  spread(urlOf: CircuitUrl): void {
+    if (this.urlOf) return
+    sendOn(this.choice.chosen, pack(Type.start))
+    this.urlOf = urlOf
+  }
+
+  close(code = 1000, reason = ""): void {
+    clearInterval(this.ticker)
+    for (const number of [...this.dials.keys()]) this.failDial(number)
+    for (const socket of this.sockets.splice(0)) discard(socket)
+    this.listener.onClosed(code, reason)
+  }
+
+  private listen(socket: WebSocket): void {
+    socket.binaryType = "arraybuffer"
+    socket.onmessage = (event) => this.receive(socket, new Uint8Array(event.data))
+    socket.onclose = (event) => {
+      if (this.sockets.length === 1) {
+        this.close(event.code, event.reason)
+        return
+      }
+      this.drop(socket)
+      this.tick()
+    }
+  }
+
+  private drop(socket: WebSocket): void {
+    discard(socket)
+    this.sockets = this.sockets.filter((other) => other !== socket)
+    this.choice.onClosed(now(), socket)
+  }
+
+  private receive(socket: WebSocket, message: Bytes): void {
+    this.choice.onHeard(now(), socket)
+    let messages = [message]
+    if (this.urlOf && String.fromCharCode(message[0] ?? 0) === Kind.circuit) {
+      try {
+        messages = this.handle(socket, unpack(message))
+      } catch {
+        this.close(1002, "the desktop has sent an invalid message")
+      }
+    }
+    for (const complete of messages) if (this.sockets.length) this.listener.onMessage(complete)
+  }
+
+  /** Return the ordinary messages that this one completes. */
+  private handle(socket: WebSocket, { type, numbers: [first = 0, second = 0], data }: CircuitMessage): Bytes[] {
+    if (type === Type.data) return this.incoming.accept(first, data)
+    if (type === Type.address) this.open(first, fromUtf8(data))
+    if (type === Type.pong) {
+      this.outgoing.acknowledge(first)
+      this.choice.onPong(now(), socket, second)
+    }
+    if (type === Type.start && !this.secret) {
+      this.secret = data
+      this.ticker = setInterval(() => this.tick(), TICK_MS)
+    }
+    return []
+  }
+
+  private tick(): void {
+    const { choice } = this
+    const time = now()
+    const { pings, dials, closes } = choice.tick(time)
+    for (const socket of closes) this.drop(socket)
+    for (const socket of pings ? this.sockets : [])
+      sendOn(socket, pack(Type.ping, [this.incoming.received, time, socket === choice.chosen ? choice.number : 0]))
+    if (dials) {
+      const number = ++this.addresses
+      this.dials.set(number, { timer: setTimeout(() => this.failDial(number), PUBLISH_MS) })
+      sendOn(choice.chosen, pack(Type.address, [number]))
+    }
+  }
+
+  private open(number: number, host: string): void {
+    const dial = this.dials.get(number)
+    const url = this.urlOf?.(host)
+    if (!dial || dial.socket || !url) return
+    const socket = new WebSocket(url)
+    dial.socket = socket
+    socket.onclose = () => this.failDial(number)
+    socket.onopen = () => {
+      this.endDial(number, socket)
+      this.sockets.push(socket)
+      this.listen(socket)
+      const join = pack(Type.join, [], this.secret ?? undefined)
+      for (const message of [join, ...this.outgoing.unacknowledged()]) sendOn(socket, message)
+    }
+  }
+
+  private failDial(number: number): void {
+    const socket = this.dials.get(number)?.socket
+    if (socket) discard(socket)
+    this.endDial(number, null)
+  }
+
+  /** A circuit outlives its address, so even the winner's is withdrawn at once. */
+  private endDial(number: number, socket: WebSocket | null): void {
+    clearTimeout(this.dials.get(number)?.timer)
+    this.dials.delete(number)
+    this.choice.onDialled(now(), socket)
+    sendOn(this.choice.chosen, pack(Type.withdraw, [number]))
+  }
+}
+
+function sendOn(socket: WebSocket, message: Bytes): void {
+  if (socket.readyState === WebSocket.OPEN) socket.send(message)
+}
