@@ -28,10 +28,12 @@ from pipeline.sources.messages import (
     KEYFRAME,
     NEEDS_PORTAL,
     NO_SERVER,
+    UNLIMITED_LINK,
     Flag,
     MessageKind,
     ScreenMessage,
     ScreenMessageParser,
+    link_code,
 )
 from pipeline.sources.portal.feed import feed
 from pipeline.sources.portal.link import FIRST_PICTURE_S
@@ -87,6 +89,7 @@ class CaptureControl:
     def __init__(self) -> None:
         self._fd: int | None = None
         self._fps: int | None = None
+        self._link = UNLIMITED_LINK
 
     def keyframe(self) -> None:
         """Request an immediate keyframe."""
@@ -97,11 +100,19 @@ class CaptureControl:
         self._fps = fps
         self._request(fps)
 
+    def fit_link(self, rate: float) -> None:
+        """Keep large changes and tiles from blocking a link of `rate` bytes per second, which may be infinite."""
+        if (code := link_code(rate)) != self._link:
+            self._link = code
+            self._request(code)
+
     def connect(self, fd: int | None) -> None:
         """Set the pipe to which requests are written. Called by `capture`."""
         self._fd = fd
         if self._fps is not None:
             self._request(self._fps)
+        if self._link != UNLIMITED_LINK:
+            self._request(self._link)
 
     def _request(self, wish: int) -> None:
         if self._fd is not None:

@@ -1,9 +1,10 @@
 """The protocol between the recorder and the screen process (its child that captures frames), on two pipes.
 
 to the parent   kind u8, flags u8, BOOTTIME in ms u64, length u32 (all big-endian), then the body
-to the child    one byte: 0 requests a keyframe, any other value sets the frame rate; EOF requests exit
+to the child    one byte: 0 requests a keyframe, up to 63 sets the frame rate, the rest a link's rate; EOF requests exit
 """
 
+import math
 import struct
 from collections.abc import Iterator
 from enum import IntEnum, IntFlag
@@ -12,12 +13,28 @@ from typing import Final, NamedTuple
 from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
+SLOWEST_LINK: Final = 64
+UNLIMITED_LINK: Final = 255
+RATE_MIN: Final = 64_000
+"""The bytes per second for SLOWEST_LINK. However slow a guest claims to be, a 720p page is then sharp within 5 s."""
+_STEPS: Final = 8
+"""The codes for each doubling of a link's rate."""
 NO_SERVER: Final = 3
 """Exit status of a single check if the display does not exist."""
 NEEDS_PORTAL: Final = 4
 """Exit status of a single check if only the desktop portal can capture the display."""
 
 _HEAD: Final = struct.Struct(">BBQI")
+
+
+def link_code(rate: float) -> int:
+    """Return the request that limits the frames to a link of that many bytes per second."""
+    return round(min(UNLIMITED_LINK, SLOWEST_LINK + _STEPS * math.log2(max(rate, RATE_MIN) / RATE_MIN)))
+
+
+def link_rate(code: int) -> float:
+    """Return the bytes per second that a request stands for."""
+    return math.inf if code == UNLIMITED_LINK else RATE_MIN * math.pow(2, (code - SLOWEST_LINK) / _STEPS)
 
 
 class MessageKind(IntEnum):

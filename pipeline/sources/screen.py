@@ -18,6 +18,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from math import inf
 from typing import Final
 
 import av
@@ -27,7 +28,16 @@ from pipeline.sources.encoding.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.sources.encoding.segment import SegmentEncoder, SendMessage
 from pipeline.sources.encoding.throttle import Thermometer, Throttle
-from pipeline.sources.messages import KEYFRAME, NEEDS_PORTAL, NO_SERVER, Flag, MessageKind, ScreenMessage
+from pipeline.sources.messages import (
+    KEYFRAME,
+    NEEDS_PORTAL,
+    NO_SERVER,
+    SLOWEST_LINK,
+    Flag,
+    MessageKind,
+    ScreenMessage,
+    link_rate,
+)
 from pipeline.sources.source import GrabError, ScreenSource
 from pipeline.sources.wayland import ScreencopyUnavailableError, describe_absent, find_socket
 from pipeline.sources.wayland_screen import WaylandScreen
@@ -123,6 +133,7 @@ class ParentRequests:
     def __init__(self, fd: int, fps: int) -> None:
         self._fd = fd
         self.fps = fps
+        self.rate = inf
         self.key = False
         self.stopped = False
 
@@ -136,7 +147,11 @@ class ParentRequests:
                 return bool(ready)
             asked = os.read(self._fd, 64)
             self.stopped = not asked
-            self.fps = ([self.fps] + [wish for wish in asked if wish != KEYFRAME])[-1]
+            for wish in asked:
+                if wish >= SLOWEST_LINK:
+                    self.rate = link_rate(wish)
+                elif wish != KEYFRAME:
+                    self.fps = wish
             if KEYFRAME in asked:
                 self.key = True
                 break
@@ -297,7 +312,9 @@ class ScreenCapture:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
         with self._during("the recorder did not take its pictures"):
-            if not segment.encode(at, wanted, self._send_message, only_with_tiles=not (new or due)):
+            if not segment.encode(
+                at, wanted, self._send_message, only_with_tiles=not (new or due), rate=self._wishes.rate
+            ):
                 return False
         self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
         return True

@@ -2,6 +2,7 @@
 
 import random
 from dataclasses import replace
+from math import inf
 
 import av
 import numpy as np
@@ -48,7 +49,7 @@ class Recording:
     def __init__(self, width, height, encoder=BASELINE, *, is_live=True):
         self.screen = np.zeros((height, width, 4), np.uint8)
         self.encoder = SegmentEncoder(Area(0, 0, width, height), encoder, 25, 0, is_live=is_live)
-        self.at = 0
+        self.at, self.rate = 0, inf
         self.frames = []
         self.viewers = []
 
@@ -57,7 +58,9 @@ class Recording:
         new = self.encoder.buffer.update(Picture(self.screen))
         tiles_due = self.encoder.tiles_due
         if new or flags or due or (tiles_due is not None and tiles_due <= self.at):
-            self.encoder.encode(self.at, flags, self._receive, only_with_tiles=not (new or flags or due))
+            self.encoder.encode(
+                self.at, flags, self._receive, only_with_tiles=not (new or flags or due), rate=self.rate
+            )
 
     def rest(self, ms=1000):
         for _ in range(ms // STEP_MS):

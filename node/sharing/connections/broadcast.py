@@ -1,6 +1,7 @@
 """Distributes the recorded frames to all viewers, and adapts the capture to their connections."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from math import inf
 from typing import Final, Protocol
 
 import trio
@@ -26,6 +27,9 @@ class FrameControl(Protocol):
 
     def pace(self, fps: int) -> None:
         """Limit the frame rate to `fps`."""
+
+    def fit_link(self, rate: float) -> None:
+        """Keep large changes and tiles from blocking a link of `rate` bytes per second."""
 
 
 class Broadcast:
@@ -85,7 +89,7 @@ class Broadcast:
             self._owners.remove(viewer)
 
     def adapt(self) -> None:
-        """Fit the frame rate to the connections of guests other than view-only observers. Call a few times a second."""
+        """Fit the capture to the connections of guests other than view-only observers. Call a few times a second."""
         wanted = min(self._fps + 1, self._fps_max)
         now = trio.current_time()
         if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:
@@ -96,6 +100,7 @@ class Broadcast:
         if wanted != self._fps:
             self._fps = wanted
             self._pacing.pace(wanted)
+        self._pacing.fit_link(min((guest.link_rate for guest in self._guests if not guest.watches), default=inf))
         self.ask_for_keyframe([*self._guests, *self._owners])
 
     def ask_for_keyframe(self, guests: Sequence[Guest]) -> None:

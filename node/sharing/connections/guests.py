@@ -96,6 +96,11 @@ class Guest:
         return self._pacer.round_trip_ms
 
     @property
+    def link_rate(self) -> float:
+        """The bytes per second that the connection carries, or infinity until that is known."""
+        return self._pacer.rate
+
+    @property
     def title(self) -> str:
         """The name by which messages refer to the guest."""
         return guest_title(self.node, self.name)

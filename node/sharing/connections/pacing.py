@@ -8,6 +8,7 @@ therefore sent only together with its keyframe, whose acknowledgement covers eve
 """
 
 from collections import deque
+from math import inf
 from typing import Final, NamedTuple
 
 from pipeline.video.boxes import picture_of
@@ -25,6 +26,9 @@ HEAVY_BYTES: Final = 40_000
 """The size of a keyframe or a full-screen change. It takes longer, so the frames behind it do not count as late."""
 RATE: Final = 125_000
 """Bytes per second that any usable connection carries."""
+SAMPLE_BYTES: Final = 20_000
+"""The size from which a frame's delay says more about the link's rate than about its jitter."""
+RATE_SAMPLES: Final = 4
 
 
 class OutgoingFrame(NamedTuple):
@@ -47,6 +51,14 @@ class _InFlight(NamedTuple):
     is_tiles: bool
 
 
+class _Passage(NamedTuple):
+    """A large frame's size, and the seconds until its acknowledgement from its sending and from the previous one."""
+
+    size: int
+    since_sent: float
+    since_previous: float
+
+
 class FramePacer:
     """The frame queue of one guest. Times are seconds on a monotonic clock."""
 
@@ -62,11 +74,19 @@ class FramePacer:
         self._best = 9.0
         self._mean = 0.0
         self._spread = 0.0
+        self._acknowledged_at = 0.0
+        self._passages = deque[_Passage](maxlen=RATE_SAMPLES)
 
     @property
     def round_trip_ms(self) -> int:
         """The best recent time from here to the guest's screen and back; 0 until it is known."""
         return round(1000 * self._best) if self._mean else 0
+
+    @property
+    def rate(self) -> float:
+        """The best rate at which a recent large frame has passed, in bytes per second. Infinite until one has."""
+        rates = (one.size / max(1e-6, min(one.since_sent - self._best, one.since_previous)) for one in self._passages)
+        return max(rates, default=inf)
 
     @property
     def has_waiting(self) -> bool:
@@ -107,6 +127,9 @@ class FramePacer:
             self._spread += (abs(took - self._mean) - self._spread) / 4
             if sent.size > HEAVY_BYTES:
                 self._cleared_at = now
+            if sent.size >= SAMPLE_BYTES:
+                self._passages.append(_Passage(sent.size, took, now - self._acknowledged_at))
+            self._acknowledged_at = now
         if any(sent.is_tiles for earlier, sent in self._in_flight.items() if earlier <= number):
             self._tiles_at = now
         self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}

@@ -30,6 +30,7 @@ class Search(StrEnum):
 
 
 WIDE_PIXELS: Final = 100
+FAR_PIXELS: Final = 128
 _FOR_DESKTOPS: Final = f"{Search.WIDE}:ipratio=0.7:scenecut=0:weightp=0"
 """Keyframes are slightly coarser so that they do not block a slow link for long; the next frame refines them."""
 

@@ -10,8 +10,8 @@ import av
 import numpy as np
 from av.video.reformatter import Colorspace, VideoReformatter
 
-from pipeline.sources.encoding import cells
-from pipeline.sources.encoding.encoders import WIDE_PIXELS, Search
+from pipeline.sources.encoding import cells, softening
+from pipeline.sources.encoding.encoders import FAR_PIXELS, WIDE_PIXELS, Search
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import GrabError, Picture
 from pipeline.video.tile_layer import Pixels, planes_of
@@ -86,6 +86,10 @@ class FrameBuffer:
         self._smooth = self._scrolled = 0
         """The number of changed cells whose difference has no fine detail, and the longest scrolling distance."""
         self._is_empty = True
+        self._new: cells.Cells = np.zeros(grid, np.bool_)
+        """The changed cells that the encoder cannot take from its previous frame."""
+        self.soft: cells.Cells = np.zeros(grid, np.bool_)
+        """The cells in which the frame may have less detail than the picture."""
 
     def update(self, picture: Picture) -> list[Rect]:
         """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells.
@@ -119,21 +123,49 @@ class FrameBuffer:
         if not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
             search = Search.NARROW
         self._smooth = self._scrolled = 0
+        self._new[:] = False
         rects = [self._in_video(band) for band in cells.bands(changed)]
         return Changes(changed, rects, search)
+
+    def soften_if_larger(self, size: float) -> None:
+        """Remove the detail from the changes since `take_changes`, if they would take more than `size` bytes."""
+        if 2 * softening.CELL_BYTES * np.count_nonzero(self._new) <= size:
+            return
+        parts = {block: self._planes[0][self._in_video(block).slices] for block in cells.rectangles(self._new)}
+        if sum(map(softening.estimate_bytes, parts.values())) > size:
+            for block, luma in parts.items():
+                softening.soften(luma)
+                self.soft[block.slices] = True
+
+    def sharpen(self, size: float, moving: cells.Cells) -> list[Rect]:
+        """Restore about `size` bytes of detail, from the top and outside the moving cells. Return where."""
+        chosen = self.soft & ~moving
+        numbers = np.flatnonzero(chosen)
+        chosen.flat[numbers[max(1, int(min(size / softening.CELL_BYTES, numbers.size))) :]] = False
+        for block in cells.rectangles(chosen):
+            self._convert(block)
+        return [self._in_video(band) for band in cells.bands(chosen)]
 
     def _replace(self, block: Rect, new: Pixels) -> None:
         """Copy and convert a rectangle of cells."""
         part = cells.in_pixels(block).within(self._whole).slices
-        left = [block]
+        left = unknown = [block]
         if math.prod(block.size) >= _LARGE_CELLS:
             difference = Difference(new[part], self.pixels[part])
             if difference.is_smooth:
                 self._smooth += int(np.count_nonzero(self._changed[block.slices]))
+                unknown = []
             elif shift := difference.scrolled_by():
                 self._scrolled = max(self._scrolled, abs(shift))
-                if not shift % 2:  # two rows share their colour
+                has_soft = self.soft.any()  # soft cells must move as they are, or the encoder finds nothing
+                is_near = abs(shift) <= FAR_PIXELS
+                if is_moved := (is_near if has_soft else not shift % 2):  # two rows share their colour
                     left = self._scroll(block, new, shift)
+                    self.soft[block.slices] = has_soft
+                if is_near:
+                    unknown = left if is_moved else []
+        for band in unknown:
+            self._new[band.slices] |= self._changed[band.slices]
         self.pixels[part] = new[part]
         for band in left:
             self._convert(band)
@@ -167,6 +199,7 @@ class FrameBuffer:
         )
         for part, new in zip(self._parts(rect), planes_of(converted), strict=True):
             part[:] = new
+        self.soft[block.slices] = False
 
     def _in_video(self, block: Rect) -> Rect:
         return cells.in_pixels(block).within(Rect(0, 0, *self.size))

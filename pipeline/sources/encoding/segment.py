@@ -2,16 +2,17 @@
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 from typing import Final
 
-from pipeline.sources.encoding import sharpener
+from pipeline.sources.encoding import sharpener, softening
 from pipeline.sources.encoding.encoders import Encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder
 from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
 from pipeline.sources.x11.viewport import Area
-from pipeline.video.boxes import segment_header, split_access_unit
+from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
 from pipeline.video.tiles import TileUpdate, pack_update
 
 KEY_PICTURES: Final = 180
@@ -23,6 +24,7 @@ still for this long, but not beyond LIVE_KEY_PICTURES. The shared desktop asks f
 """
 TILES_WAIT_MS: Final = 200
 """While the screen changes more often than this, tiles travel with those frames and cause none of their own."""
+TILES_BYTES_MIN: Final = 1_000
 
 SendMessage = Callable[[ScreenMessage], None]
 
@@ -34,13 +36,14 @@ class SegmentEncoder:
         self.area = area
         self.buffer = FrameBuffer(area.width, area.height)
         self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self.buffer.size, fps)
-        budget = sharpener.LIVE if is_live else sharpener.RECORDED
-        self._sharpener = sharpener.Sharpener(self.buffer.pixels, self.buffer.size, budget)
+        self._budget = sharpener.LIVE if is_live else sharpener.RECORDED
+        self._sharpener = sharpener.Sharpener(self.buffer.pixels, self.buffer.size, self._budget)
         self._updates = deque[tuple[int, TileUpdate]]()
         """The tile updates of the frames that are still in the encoder, with their times."""
         self._serial = 0
         self._is_live = is_live
-        self._begun = self._changed_at = begun
+        self._begun = self._changed_at = self._encoded_at = begun
+        self._interval_ms = 1000 // fps
         self._since_key = 0
         self._parameters: list[bytes] = []
 
@@ -55,14 +58,25 @@ class SegmentEncoder:
 
     @property
     def tiles_due(self) -> int | None:
-        """The time from which `encode` should be called for tiles, even if the screen has not changed."""
-        due = self._sharpener.due
+        """The time from which `encode` should be called for tiles or sharpening, even if the screen has not changed."""
+        due = 0 if self.buffer.soft.any() else self._sharpener.due
         return None if due is None else max(due, self._changed_at + TILES_WAIT_MS)
 
-    def encode(self, at: int, flags: Flag, send: SendMessage, *, only_with_tiles: bool = False) -> bool:
-        """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary."""
+    def encode(
+        self, at: int, flags: Flag, send: SendMessage, *, only_with_tiles: bool = False, rate: float = inf
+    ) -> bool:
+        """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary.
+
+        `rate` is the bytes per second of the slowest link that the frames must not block.
+        """
+        rate = inf if Flag.LAST in flags else rate  # a recording ends sharp
+        self.buffer.soften_if_larger(rate * softening.SHARP_S)
         changed, rects, search = self.buffer.take_changes()
         self._changed_at = at if rects else self._changed_at
+        spare = rate * softening.SPARE_SHARE * min(max(at - self._encoded_at, self._interval_ms), STILL_MS) / 1000
+        if self.buffer.soft.any() and (sharpened := self.buffer.sharpen(spare, changed & (Flag.LAST not in flags))):
+            rects, spare = [*rects, *sharpened], 0
+        self._sharpener.budget = self._budget._replace(size=int(min(self._budget.size, max(spare, TILES_BYTES_MIN))))
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))
         if key:
             self._sharpener.restart(at)
@@ -70,6 +84,7 @@ class SegmentEncoder:
             self._updates.append((at, update))
         elif only_with_tiles and not rects:
             return False
+        self._encoded_at = at
         ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=rects, search=search)
         for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)

@@ -55,7 +55,7 @@ class Sharpener:
         """`pixels` is the frame buffer, which the caller keeps current, and `size` is that of the video."""
         self._pixels = pixels
         self._frame = Rect(0, 0, *size)
-        self._budget = budget
+        self.budget = budget
         self._cell_bytes = float(_TEXT_BYTES)
         grid = pixels.shape[0] // cells.CELL, pixels.shape[1] // cells.CELL
         self._changed_at = np.zeros(grid, np.int64)
@@ -153,13 +153,13 @@ class Sharpener:
             return ()
         order = np.concatenate([np.flatnonzero(self._pending & part) for part in (~self._shown, self._shown)])
         while True:
-            order = order[: max(1, min(self._budget.cells, int(self._budget.size / self._cell_bytes)))]
+            order = order[: max(1, min(self.budget.cells, int(self.budget.size / self._cell_bytes)))]
             chosen = np.zeros_like(self._pending)
             chosen.flat[order] = True
             images = {band: self._encode(band, chosen) for band in cells.bands(chosen)}
             size = sum(len(image.data) for image in images.values())
             self._cell_bytes = max(size / order.size, _TEXT_BYTES / 2)
-            if size > 1.5 * self._budget.size and order.size > 1:
+            if size > 1.5 * self.budget.size and order.size > 1:
                 continue
             self._pending &= ~chosen
             for band, image in tuple(images.items()):

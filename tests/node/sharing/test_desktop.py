@@ -90,6 +90,9 @@ class FakeDevices:
     def pace(self, fps: int) -> None:
         self.fps.append(fps)
 
+    def fit_link(self, rate: float) -> None:
+        self.rate = rate
+
 
 class DesktopHarness:
     """A shared desktop under test, with in-memory streams for its guests."""

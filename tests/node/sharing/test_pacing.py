@@ -1,6 +1,7 @@
 """The pacing state machine against a model of the connection, the encoder and a browser's decoder."""
 
 from collections import deque
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -168,3 +169,21 @@ async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
         broadcast.show(Fragment(boxes.frame(number, 0, b"", key=not number), 0, 0))
         await trio.sleep(0.04)
     assert [at - typed_at for at in asked] == [pytest.approx(KEY_REST_S, abs=0.05)]
+
+
+@pytest.mark.parametrize("rate", [125_000, 500_000])
+def test_link_rate_is_learnt_from_large_frames_even_if_they_queue(rate):
+    pacer, free_at, round_trip = FramePacer(), 0.0, 0.3
+    assert pacer.rate == inf
+    acknowledgements = []
+    for number, size in enumerate([180_000, 500, 500, 90_000, 90_000, 90_000, 90_000, 500], 1):
+        now = 0.0 if number == 1 else 3 + 0.01 * number
+        pacer.offer(now, b"", number, boxes.frame(number, number, bytes(size), key=number == 1), is_key=number == 1)
+        assert pacer.take(now)
+        free_at = max(free_at, now) + size / rate
+        acknowledgements.append((free_at + round_trip, number))
+        if number == 1:
+            pacer.acknowledge(*acknowledgements.pop())
+    for acknowledgement in acknowledgements:
+        pacer.acknowledge(*acknowledgement)
+    assert pacer.rate == pytest.approx(rate, rel=0.1)
