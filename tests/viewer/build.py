@@ -49,6 +49,7 @@ def build_viewer() -> str:
     """Return the viewer's HTML. The build is reproducible."""
     parts = {
         "style": bundle("page.css"),
+        "early": bundle("link/early.ts", "--format=iife"),
         "script": bundle_script("main.ts"),
         # Without `fetch`, tinyh264 decodes its embedded module itself, which the content security policy allows.
         "worker": bundle_script("video/worker.ts", "--define:fetch=undefined"),

@@ -30,6 +30,7 @@ const gateway = {isUp: true, allowsFetch: true}
 let socket, delay = 0, failedAt = 0
 // As in Firefox's WebSocketChannel.cpp: each failure delays the next opening by half as much again, up to a minute.
 class WebSocket {
+  static OPEN = 1
   constructor() {
     socket = this
     if (now - failedAt >= 60000 + delay) delay = 0

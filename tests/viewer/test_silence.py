@@ -72,6 +72,11 @@ async def linked():
         nursery.cancel_scope.cancel()
 
 
+async def identify(connector):
+    async with connector.identified() as desktop:
+        return desktop
+
+
 @pytest.mark.parametrize(("is_paused", "deadline_s"), [(False, 60), (True, DIALOG_S)])
 async def test_silent_circuit_is_given_up_and_the_same_link_works_again(autojump_clock, is_paused, deadline_s):
     async with linked() as (stage, circuit, connector):
@@ -112,14 +117,14 @@ async def test_silent_first_handshake_is_repeated_on_a_new_circuit(autojump_cloc
         async def dial():
             return silent.pop() if silent else await connector._dial()
 
-        desktop = await LinkConnector(connector.link, KEYS[0], dial).identify()
+        desktop = await identify(LinkConnector(connector.link, KEYS[0], dial))
         assert desktop.session == stage.desk.opening.session
 
 
 async def test_idle_guest_keeps_a_seat_and_a_vanished_one_loses_it(autojump_clock, monkeypatch):
     monkeypatch.setattr(link_guest, "WatchedStream", BrowserStream)
     async with linked() as (stage, circuit, connector), trio.open_nursery() as nursery:
-        nursery.start_soon(LinkVisit(connector, await connector.identify(), lambda _line: None)._relay, Page())
+        nursery.start_soon(LinkVisit(connector, await identify(connector), lambda _line: None)._relay, Page())
         await trio.sleep(2 * GUEST_SILENCE_S)
         circuit.is_cut = True
         await trio.sleep(GUEST_SILENCE_S - 20)

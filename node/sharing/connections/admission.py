@@ -17,6 +17,17 @@ PARTICIPANTS_MAX: Final = 64
 """The maximum number of participants in a manifest."""
 
 
+def recording_notice(of: Opening, policy: bytes) -> dict[str, object]:
+    """Return the content of a TERMS message."""
+    return {
+        "session": of.session.hex(),
+        "network": of.network.hex(),
+        "policy": of.policy.hex(),
+        "started": of.started,
+        "signed": policy.hex(),
+    }
+
+
 async def ask_consent(
     node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, of: Opening, policy: bytes
 ) -> bytes:
@@ -24,13 +35,7 @@ async def ask_consent(
 
     Raises GuestRefusedError or BadMessageError.
     """
-    fields = {
-        "session": of.session.hex(),
-        "network": of.network.hex(),
-        "policy": of.policy.hex(),
-        "started": of.started,
-        "signed": policy.hex(),
-    }
+    fields = recording_notice(of, policy)
     await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(fields).encode()).pack())
     signature = await reader.expect(SharingMessageKind.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):

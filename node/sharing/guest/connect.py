@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -105,7 +105,7 @@ class _Guest:
 
     async def by_link(self, link: Link | DeviceLink, secrets: Secrets) -> ConnectResult:
         config = self.home.config()
-        async with open_command_tor(self.home, config) as tor:
+        async with open_command_tor(self.home, config) as tor, AsyncExitStack() as stack:
             if isinstance(link, DeviceLink) and link.client_key:
                 await (await tor.connected(self.observer.on_wait)).add_reader(link.onion, link.client_key)
             dialer = await tor.onion_dialer(self.observer.on_wait)
@@ -116,7 +116,7 @@ class _Guest:
                 link, device = await sign_in(link, secrets.identity, dial)
             connector = LinkConnector(link, secrets.identity, dial)
             try:
-                desktop = await connector.identify()
+                desktop = await stack.enter_async_context(connector.identified())
             except UnavailableError as error:
                 raise UnavailableError(f"{error}. {ADVICE}") from error
             if not device:

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from typing import Final, NoReturn, cast
 
@@ -30,6 +30,8 @@ from pipeline.proofs.manifest import consent
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
 HANDSHAKE_S: Final = 60.0
+UNUSED_S: Final = 30.0
+"""Well within the time for which a desktop waits for HELLO."""
 ADVICE: Final = "Check that it is still being shared, and that `share` has reported the link as reachable."
 
 
@@ -89,14 +91,41 @@ class LinkConnector:
         """How long a stream may be silent before it ends."""
         self._dial = dial
         self._handshake = GuestHandshake(link, identity)
+        self._unused: WebSocketStream | None = None
 
-    async def identify(self) -> LinkedDesktop:
-        """Make the first handshake, on a second circuit if necessary: no viewer retries it. Raises as `open` does."""
-        with suppress(_BrokenHandshakeError):
-            async with self.open() as (_, desktop):
-                return desktop
-        async with self.open() as (_, desktop):
-            return desktop
+    @asynccontextmanager
+    async def identified(self) -> AsyncIterator[LinkedDesktop]:
+        """Make the first handshake, on a second circuit if necessary: no viewer retries it. Raises as `open` does.
+
+        During the block, a viewer that comes soon enough gets that stream, and so waits for no new circuit.
+        """
+        async with AsyncExitStack() as stack:
+            try:
+                self._unused, desktop = await stack.enter_async_context(self.open())
+            except _BrokenHandshakeError:
+                self._unused, desktop = await stack.enter_async_context(self.open())
+            async with bare_nursery() as nursery:
+                nursery.start_soon(self._close_unused)
+                yield desktop
+                self._unused = None
+                nursery.cancel_scope.cancel()
+
+    async def _close_unused(self) -> None:
+        await trio.sleep(UNUSED_S)
+        socket, self._unused = self._unused, None
+        if socket is not None:
+            await socket.aclose()
+
+    @asynccontextmanager
+    async def open_stream(self) -> AsyncIterator[trio.abc.Stream]:
+        """Like `open`, but use the stream of `identified` if nothing else has."""
+        unused, self._unused = self._unused, None
+        if unused is not None:
+            async with unused:
+                yield unused
+        else:
+            async with self.open() as (socket, _):
+                yield socket
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[WebSocketStream, LinkedDesktop]]:
@@ -145,7 +174,7 @@ class LinkVisit(Visit):
 
     def open_stream(self) -> AbstractAsyncContextManager[trio.abc.Stream]:
         """Open a stream through the link."""
-        return _stream_of(self._connector)
+        return self._connector.open_stream()
 
     async def sign_consent(self, terms: ConsentArguments) -> bytes:
         """Sign the recording notice with this node's key."""
@@ -159,12 +188,6 @@ class LinkVisit(Visit):
     def _rights(self, rights: RightsMessage) -> None:
         """Wait longer during a pause, because a `share` that is suspended with Ctrl-Z answers nothing."""
         self._connector.patience_s = DIALOG_S if rights.get("paused") else SILENCE_S
-
-
-@asynccontextmanager
-async def _stream_of(connector: LinkConnector) -> AsyncIterator[trio.abc.Stream]:
-    async with connector.open() as (socket, _):
-        yield socket
 
 
 def _no_daemon(*_arguments: object) -> NoReturn:

@@ -17,6 +17,7 @@ from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.net.http import HttpConnection, HttpRequest
 from node.net.nursery import bare_nursery
+from node.sharing.connections.admission import recording_notice
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_list import GuestState
 from node.sharing.connections.guests import LinkGuest
@@ -54,7 +55,7 @@ class Gateway(CircuitGateway):
         desktop = self._desktop = entrance.desktop
         self._on_declined = on_declined
         self._announce = announce
-        self._handshake = OwnerHandshake(address, desktop.opening, identity, desktop.redeem)
+        self._handshake = OwnerHandshake(address, desktop.opening, identity, desktop.redeem, self._unsigned_terms)
         self._files = LinkFiles(entrance)
 
     async def run(
@@ -67,6 +68,10 @@ class Gateway(CircuitGateway):
         async with bare_nursery() as nursery:
             nursery.start_soon(self._files.run)
             await super().run(listener, task_status=task_status)
+
+    def _unsigned_terms(self, key: NodeId) -> object:
+        listed = self._desktop.guest_list.get(key)
+        return None if listed and listed.signature else recording_notice(self._desktop.opening, self._desktop.signed)
 
     async def _answer(self, connection: GatewayConnection, http: HttpConnection, request: HttpRequest) -> bool:
         """Answer one request, and return whether the connection can be reused."""

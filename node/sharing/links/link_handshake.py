@@ -56,9 +56,18 @@ class OwnerHandshake:
     """The owner's side of the handshakes of one session."""
 
     def __init__(
-        self, address: str, opening: Opening, identity: KeyPair, redeem: Callable[[bytes, NodeId], object]
+        self,
+        address: str,
+        opening: Opening,
+        identity: KeyPair,
+        redeem: Callable[[bytes, NodeId], object],
+        terms_for: Callable[[NodeId], object] = lambda _key: None,
     ) -> None:
-        """Create the state. `redeem` binds a link's secret to a key, or raises GuestRefusedError."""
+        """Create the state. `redeem` binds a link's secret to a key, or raises GuestRefusedError.
+
+        `terms_for` returns the notice that a key has yet to sign, if any. A browser gets it with the challenge.
+        """
+        self._terms_for = terms_for
         self._address = address.encode()
         self._opening = opening
         self._identity = identity
@@ -85,6 +94,7 @@ class OwnerHandshake:
             challenge=value,
             signature=signature,
             files=token,
+            terms=self._terms_for(key) if in_browser else None,
         )
         return Challenge(key, value, token, message)
 

@@ -45,7 +45,8 @@ export class Bundle {
     this.sockets = [first]
     this.choice = new CircuitChoice(first, now())
     this.listen(first)
-    first.onopen = () => listener.onOpened()
+    if (first.readyState === WebSocket.OPEN) queueMicrotask(() => listener.onOpened())
+    else first.onopen = () => listener.onOpened()
   }
 
   /** The URLs of the circuits, starting with the one that carries the picture. */

@@ -29,7 +29,10 @@ const UNREACHABLE =
   "If this lasts, choose “New Tor circuit for this site” in Tor Browser's menu."
 const NEW_LINK = "ask the owner for a new link"
 
-type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string>
+type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string> & {
+  /** The message of this kind that will follow, so that the guest can be asked a round trip sooner. */
+  terms?: Terms
+}
 
 interface Terms {
   session: string
@@ -71,6 +74,7 @@ export class LinkRoute implements Route {
   /** Set once the owner has proved their key on the current connection. */
   private proven: { of: Session; receipts: Receipts } | null = null
   private hasSentName = false
+  private hasAsked = false
   private seemsEnded = false
   private closedAt = 0
   private isPaused = false
@@ -90,7 +94,7 @@ export class LinkRoute implements Route {
     on("closed", () => {
       this.closedAt = performance.now()
       this.proven = null
-      this.hasSentName = false
+      this.hasSentName = this.hasAsked = false
     })
     onChecked<Challenge>(Kind.link, (challenge) => this.answer(challenge))
     onChecked<Terms>(Kind.terms, (terms) => this.askConsent(terms))
@@ -173,9 +177,12 @@ export class LinkRoute implements Route {
     send(Kind.hello, link.secret)
     this.filesUrl = `http://${this.base}/files/${encodeURIComponent(challenge.files)}/`
     this.proven = { of, receipts: new Receipts(identity, of) }
+    if (challenge.terms) this.askConsent(challenge.terms)
   }
 
   private askConsent(terms: Terms): void {
+    if (this.hasAsked) return
+    this.hasAsked = true
     const of = this.proven?.of
     if (!of || terms.session !== hex(of.session) || terms.network !== hex(of.network))
       throw new Error(`this desktop asks for a signature for another session: ${NEW_LINK}`)

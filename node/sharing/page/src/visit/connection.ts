@@ -94,7 +94,15 @@ export function connect(): void {
   setVisible("here", false)
   hasExpired = false
   update({ isOver: false })
-  bundle = new Bundle(new WebSocket(route.socketUrl), { onOpened: () => emit("opened"), onMessage: dispatch, onClosed })
+  bundle = new Bundle(openSocket(), { onOpened: () => emit("opened"), onMessage: dispatch, onClosed })
+}
+
+/** Return the WebSocket that link/early.ts has opened, once and if it is still usable, or else a new one. */
+function openSocket(): WebSocket {
+  const holder = globalThis as { earlySocket?: WebSocket }
+  const early = holder.earlySocket
+  delete holder.earlySocket
+  return early?.url === route.socketUrl && early.readyState <= WebSocket.OPEN ? early : new WebSocket(route.socketUrl)
 }
 
 function dispatch(message: Bytes): void {
