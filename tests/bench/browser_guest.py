@@ -118,6 +118,8 @@ async def tor_browser(folder: Path, socks: Path) -> AsyncIterator[TorBrowser]:
     """Run the browser with its profile in a new directory. It reaches only loopback and what `socks` leads to."""
     folder.mkdir()
     command = browser_command(folder / "profile", socks, folder, "about:blank")
+    with (folder / "profile" / "user.js").open("a") as preferences:
+        preferences.write('user_pref("dom.disable_beforeunload", true);\n')  # the question would block the driver
     announcement = folder / "profile" / "WebDriverBiDiServer.json"
     async with (
         virtual_display(*SCREEN) as display,

@@ -1,66 +1,82 @@
-"""A link with Tor-like delay and stalls between the daemons of a loopback network.
-
-`python -m tests.system.slow_link PORT ARGUMENTS` is lucid-node, except that it makes every connection to another node
-through the SlowLink that listens on PORT.
-"""
+"""A proxy that gives each connection the delay of a Tor circuit, and can stall them all or break a single one."""
 
 import random
-import sys
-from collections.abc import AsyncIterator
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
-
-from node.cli import main
-from node.net.loopback import Loopback, address
 
 ROUND_TRIP_S: Final = (0.3, 1.5)
 BYTES_PER_SECOND: Final = 250_000
 PART_BYTES, QUEUED_PARTS = 4096, 128
 """A Tor circuit buffers about 500 kB before the sender has to wait."""
 DIRECTIONS: Final = ("from the dialler", "to the dialler")
+RECENT_S: Final = 2.0
+
+Dial = Callable[[], Awaitable[trio.SocketStream]]
+
+
+@dataclass(eq=False)
+class SlowCircuit:
+    """One connection. Cancelling `scope` closes it."""
+
+    round_trip_s: float
+    scope: trio.CancelScope
+    is_frozen: bool = False
+    deliveries: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=64))
+    """The time and size of the latest parts that reached the dialler."""
+
+    def recent(self) -> list[int]:
+        return [size for at, size in self.deliveries if at > trio.current_time() - RECENT_S]
 
 
 class SlowLink:
-    """A proxy that keeps bytes in order. A client first sends the port that it wants to reach."""
+    """Forwards the connections to `port` to the target of `dial`."""
 
-    def __init__(self, draw: random.Random) -> None:
-        self.port, self.carried, self.connections = 0, 0, 0
-        self._draw, self._round_trip = draw, draw.uniform(*ROUND_TRIP_S)
+    def __init__(self, draw: random.Random, dial: Dial, port: int, round_trip_s: tuple[float, float]) -> None:
+        self.port, self.circuits = port, list[SlowCircuit]()
+        self._draw, self._dial, self._round_trip_s = draw, dial, round_trip_s
         self._stalled_until = dict.fromkeys(DIRECTIONS, 0.0)
 
-    def daemon(self) -> list[str]:
-        """Return the command to run instead of lucid-node."""
-        return [sys.executable, "-P", "-m", __name__, str(self.port)]
-
     def stall(self, seconds: float, directions: tuple[str, ...] = DIRECTIONS) -> None:
-        """Deliver nothing for some time."""
+        """Deliver nothing on any circuit for some time."""
         self._stalled_until |= dict.fromkeys(directions, trio.current_time() + seconds)
+
+    def desktop_circuits(self) -> list[SlowCircuit]:
+        """Return the circuits that answer a guest's pings, starting with the one that carries the picture."""
+        pinged = (circuit for circuit in self.circuits if len(circuit.recent()) >= 4 and not circuit.is_frozen)
+        return sorted(pinged, key=lambda circuit: -sum(circuit.recent()))
 
     async def vary_delay(self) -> None:
         while True:
             await trio.sleep(self._draw.uniform(1, 10))
-            self._round_trip = self._draw.uniform(*ROUND_TRIP_S)
+            for circuit in self._draw.sample(self.circuits, min(1, len(self.circuits))):
+                circuit.round_trip_s = self._draw.uniform(*self._round_trip_s)
 
     async def serve(self, near: trio.SocketStream) -> None:
         with suppress(OSError, trio.BrokenResourceError):
-            async with near:
-                port = int.from_bytes(await near.receive_some(1) + await near.receive_some(1), "big")
-                async with await trio.open_tcp_stream("127.0.0.1", port) as far, trio.open_nursery() as nursery:
-                    self.connections += 1
-                    for direction, ends in zip(DIRECTIONS, ((near, far), (far, near)), strict=True):
-                        nursery.start_soon(self._carry, direction, *ends, nursery.cancel_scope)
+            async with near, await self._dial() as far, trio.open_nursery() as nursery:
+                circuit = SlowCircuit(self._draw.uniform(*self._round_trip_s), nursery.cancel_scope)
+                self.circuits.append(circuit)
+                for direction, ends in zip(DIRECTIONS, ((near, far), (far, near)), strict=True):
+                    nursery.start_soon(self._carry, circuit, direction, *ends)
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    self.circuits.remove(circuit)
 
     async def _carry(
-        self, direction: str, source: trio.SocketStream, sink: trio.SocketStream, connection: trio.CancelScope
+        self, circuit: SlowCircuit, direction: str, source: trio.SocketStream, sink: trio.SocketStream
     ) -> None:
         send, receive = trio.open_memory_channel[tuple[float, bytes]](QUEUED_PARTS)
 
         async def read() -> None:
             with send, suppress(trio.BrokenResourceError):
                 while data := await source.receive_some(PART_BYTES):
-                    await send.send((trio.current_time() + self._round_trip / 2, bytes(data)))
+                    await send.send((trio.current_time() + circuit.round_trip_s / 2, bytes(data)))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
@@ -69,35 +85,25 @@ class SlowLink:
                     await trio.sleep_until(due)
                     while trio.current_time() < self._stalled_until[direction]:
                         await trio.sleep_until(self._stalled_until[direction])
+                    if circuit.is_frozen:
+                        break
                     await sink.send_all(data)
-                    self.carried += len(data)
+                    if direction == DIRECTIONS[1]:
+                        circuit.deliveries.append((trio.current_time(), len(data)))
                     await trio.sleep(len(data) / BYTES_PER_SECOND)
-            connection.cancel()
+            if circuit.is_frozen:  # not even its end is passed on
+                await trio.sleep_forever()
+            circuit.scope.cancel()
 
 
 @asynccontextmanager
-async def slow_link(draw: random.Random) -> AsyncIterator[SlowLink]:
-    link = SlowLink(draw)
+async def slow_link(
+    draw: random.Random, dial: Dial, round_trip_s: tuple[float, float] = ROUND_TRIP_S
+) -> AsyncIterator[SlowLink]:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    link.port = listener.socket.getsockname()[1]
+    link = SlowLink(draw, dial, listener.socket.getsockname()[1], round_trip_s)
     async with trio.open_nursery() as nursery:
         await nursery.start(trio.serve_listeners, link.serve, [listener])
         nursery.start_soon(link.vary_delay)
         yield link
         nursery.cancel_scope.cancel()
-
-
-def _dial_through(port: int) -> None:
-    dial = Loopback.dial
-
-    async def detour(self: Loopback, target: bytes, isolation: bytes) -> trio.abc.Stream:
-        stream = await dial(self, address(port), isolation)
-        await stream.send_all(target[-2:])
-        return stream
-
-    Loopback.dial = detour  # type: ignore[assignment]
-
-
-if __name__ == "__main__":
-    _dial_through(int(sys.argv[1]))
-    sys.exit(main(sys.argv[2:]))

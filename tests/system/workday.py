@@ -1,8 +1,9 @@
 """Soak test of a shared desktop: `python -m tests.system.workday [MINUTES] [SEED] [--browser firefox]`.
 
-A guest types, scrolls and uses the clipboard in a real browser window, against `share` and `connect` on two real nodes.
-Their link has a round trip of 300 to 1,500 ms and stalls of up to 10 s. The check passes if the video never freezes,
-the document in the owner's editor equals the source after every round, and `verify --seen` passes.
+A guest types, scrolls and uses the clipboard in a real browser window, against `share` and `connect` on two real nodes
+of a private Tor network. Each circuit has a round trip of 300 to 1,500 ms. All of them stall together for up to 10 s,
+and single ones are closed or frozen for good. The check passes if the video never freezes, the document in the owner's
+editor equals the source after every round, and `verify --seen` passes.
 """
 
 import argparse
@@ -13,15 +14,18 @@ import statistics
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import trio
 
 from node.network_spec.network_file import TIMINGS, Mode
+from node.testbed.tor_network import tor_network
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser
@@ -37,6 +41,7 @@ from tests.windowed import BROWSERS, Window, windowed, xdotool
 SCREEN: Final = (640, 400)
 STALL_S: Final = (1.0, 10.0)
 BETWEEN_STALLS_S: Final = (3.0, 40.0)
+BETWEEN_BREAKS_S: Final = (5.0, 60.0)
 OWNER, GUEST = 0, 1
 
 
@@ -51,6 +56,7 @@ class Workday:
     report: Callable[[str], None]
     watch: PictureWatch = field(default_factory=PictureWatch)
     counts: dict[str, int] = field(default_factory=dict)
+    broken: Counter[str] = field(default_factory=Counter)
     worked_s: float = 0
     saved: int = 0
     signed: int = 0
@@ -65,6 +71,7 @@ class Workday:
         work = ", ".join(f"{self.counts.get(name, 0):,} {name}" for name in ("keys", "pastes", "copies", "scrolls"))
         return (
             f"{self.worked_s / 60:.1f} min, {work}, {self.saved:,} characters saved exactly; "
+            f"{self.broken['closed']} circuits closed and {self.broken['frozen']} frozen; "
             f"{len(stalls)} stalls of {sum(stalls):.0f} s in all (longest {max(stalls, default=0):.1f} s), "
             f"picture back after {statistics.median(recoveries):.1f} s (median), {max(recoveries):.1f} s (worst)"
         )
@@ -112,6 +119,20 @@ async def stall_at_random(day: Workday, link: SlowLink) -> None:
         directions = draw.choice((DIRECTIONS, DIRECTIONS, DIRECTIONS[:1], DIRECTIONS[1:]))
 
 
+async def break_at_random(day: Workday, link: SlowLink) -> None:
+    """Close or freeze a circuit, mostly the one in use. The last is spared: a new connection may discard input."""
+    draw = day.draw("breaks")
+    while True:
+        circuits = await awaited("spare circuit", lambda: link.desktop_circuits()[1:] and link.desktop_circuits(), 600)
+        victim, how = draw.choice([circuits[0], *circuits]), draw.choice(["closed", "frozen"])
+        day.broken[how] += 1
+        if how == "closed":
+            victim.scope.cancel()
+        else:
+            victim.is_frozen = True
+        await trio.sleep(draw.uniform(*BETWEEN_BREAKS_S))
+
+
 async def drain(running: Program) -> None:
     """Keep a program's pipe from filling up, and fail if the program ends."""
     while True:
@@ -129,7 +150,8 @@ async def work(day: Workday, link: SlowLink, window: Window, typist: Typist) -> 
         watching.start_soon(day.watch.run_reader, window.page)
         async with trio.open_nursery() as stalling:
             stalling.start_soon(stall_at_random, day, link)
-            while not day.saved or day.worked_s < day.seconds:
+            stalling.start_soon(break_at_random, day, link)
+            while not (day.saved and day.broken) or day.worked_s < day.seconds:
                 await typist.work_one_round()
                 day.saved, day.worked_s = len(typist.source) - len(PREAMBLE), trio.current_time() - start
                 day.report(day.figures())
@@ -150,9 +172,12 @@ async def verify(day: Workday, homes: Homes) -> None:
 async def hold_session(day: Workday) -> None:
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        link = await enter(slow_link(day.draw("delay")))
-        homes = Homes(day.folder, programs=dict.fromkeys((OWNER, GUEST), link.daemon()))
-        await trio.to_thread.run_sync(make_homes, day.folder)
+        net = await enter(tor_network(day.folder / "tor"))
+        tor = await net.client(0)
+        link = await enter(slow_link(day.draw("delay"), partial(trio.open_unix_socket, tor.socks)))
+        homes = Homes(day.folder, net.torrc)
+        await trio.to_thread.run_sync(make_homes, day.folder, net.torrc)
+        homes.set(GUEST, f'[tor]\nmode = "system"\ncontrol = "{tor.control}"\nsocks = "127.0.0.1:{link.port}"\n')
         for number in (OWNER, GUEST):
             await enter(homes.daemon(number))
         display, document = await enter(virtual_display(*SCREEN)), day.folder / "document.txt"
@@ -183,14 +208,14 @@ async def hold_session(day: Workday) -> None:
         await verify(day, homes)
 
 
-def make_homes(folder: Path) -> None:
+def make_homes(folder: Path, torrc: str) -> None:
     """Create the nodes with mainnet's timing, in a child process that keeps their output out of the report."""
     script = (
         "import pathlib, sys; from tests.system.homes import Homes;"
-        "Homes(pathlib.Path(sys.argv[1])).make([0, 1], *sys.argv[2:])"
+        "Homes(pathlib.Path(sys.argv[1]), sys.argv[2]).make([0, 1], *sys.argv[3:])"
     )
     timing = [f"{name}={value}" for name, value in asdict(TIMINGS[Mode.MAINNET]).items()]
-    subprocess.run([sys.executable, "-P", "-c", script, str(folder), *timing], check=True, capture_output=True)
+    subprocess.run([sys.executable, "-P", "-c", script, str(folder), torrc, *timing], check=True, capture_output=True)
 
 
 def messages(error: BaseException) -> list[str]:

@@ -8,7 +8,6 @@ reordering: it drops what it already has, and gets every byte exactly once.
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final
 
 import trio
@@ -22,20 +21,20 @@ WINDOW_BYTES: Final = 4 << 20
 _PIECES_AT_ONCE: Final = 8
 
 
-@dataclass(eq=False, slots=True)
 class Circuit:
     """One stream between a guest and a desktop."""
 
-    stream: trio.abc.Stream
-    reader: SharingMessageReader
-    sent: int = 0
-    """The offset up to which it has been given data."""
-    pinged_at: int = 0
-    """The time in the latest PING that the owner has received on it."""
-    notes: dict[object, CircuitMessage] = field(default_factory=dict)
-    """The messages that go ahead of further data. A newer one replaces an unsent one under the same key."""
-    has_work: trio.Event = field(default_factory=trio.Event)
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    def __init__(self, stream: trio.abc.Stream, reader: SharingMessageReader) -> None:
+        self.stream = stream
+        self.reader = reader
+        self.sent = 0
+        """The offset up to which it has been given data."""
+        self.pinged_at = 0
+        """The time in the latest PING that the owner has received on it."""
+        self.notes = dict[object, CircuitMessage]()
+        """The messages that go ahead of further data. A newer one replaces an unsent one of the same type and key."""
+        self.has_work = trio.Event()
+        self.scope = trio.CancelScope()
 
     def note(self, message: CircuitMessage, key: object = None) -> None:
         """Send a message without waiting."""

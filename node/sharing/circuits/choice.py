@@ -38,7 +38,7 @@ REPLACE_LAST_SPARE_MS: Final = 10_000
 DOUBLINGS: Final = 5
 
 
-class Step(NamedTuple, Generic[Key]):
+class CircuitStep(NamedTuple, Generic[Key]):
     """What the guest must do now."""
 
     pings: bool
@@ -106,10 +106,10 @@ class CircuitChoice(Generic[Key]):
         if sent > self._records[self.chosen].answered:
             self._doubted_at = min(self._doubted_at, now)
 
-    def tick(self, now: int) -> Step[Key]:
+    def tick(self, now: int) -> CircuitStep[Key]:
         """Decide what is due. Call this every TICK_MS, and when a circuit has closed."""
         if not self._records:
-            return Step(pings=False, dials=False, closes=[])
+            return CircuitStep(pings=False, dials=False, closes=[])
         self._reconsider(now)
         closes = self._losers(now)
         for circuit in closes:
@@ -118,7 +118,7 @@ class CircuitChoice(Generic[Key]):
             self._pinged_at = now
         if dials := self._may_dial(now):
             self._dials, self._dialling, self._dialled_at = self._dials + 1, self._dialling + 1, now
-        return Step(pings, dials, closes)
+        return CircuitStep(pings, dials, closes)
 
     def _round_trip(self, circuit: Key) -> float:
         samples = self._records[circuit].samples

@@ -193,7 +193,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
     desktop = entrance.desktop
     of = desktop.opening
     features = {"delivery": guest.deliveries, "chat": True, "resize": desktop.resize, "folders": entrance.files}
-    features[FEATURE] = entrance.addresses
+    features[FEATURE] = entrance.addresses is not None
     return {
         "watches": guest.watches,
         "network": of.network.hex(),

@@ -8,6 +8,7 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
+from node.sharing.circuits.addresses import TemporaryAddresses
 from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.links.gateway import Gateway
@@ -20,17 +21,24 @@ OWNER = KeyPair.from_seed(b"o" * 32)
 class LinkedHarness(DesktopHarness):
     """`desk.show(Fragment(...))` feeds video, `devices.done` lists the input, and `announced` the guests and codes."""
 
-    def __init__(self, nursery, port, shared=None, **options):
+    def __init__(self, nursery, port, shared=None, publish=None, **options):
         super().__init__(nursery, replace(OPENING, identity=NodeId(OWNER.public)), **options)
         self.port = port
         self.announced = []
         self.marked = []
+        self.addresses = publish and TemporaryAddresses(publish)
         self.devices.offer = self.devices.put
         self.files = shared and SharedFiles(shared, self.desk)
         self.gateway = Gateway(f"127.0.0.1:{port}", self.entrance(), OWNER, self.announced.append)
 
     def entrance(self):
-        return replace(super().entrance(), files=self.files, identity=OWNER, mark_link_guest=self.marked.append)
+        return replace(
+            super().entrance(),
+            files=self.files,
+            identity=OWNER,
+            mark_link_guest=self.marked.append,
+            addresses=self.addresses,
+        )
 
     def link(self, lasts_ms=60_000, *, watches=False):
         secret, _ = self.desk.invite(lasts_ms, watches=watches)

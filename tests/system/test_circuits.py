@@ -1,0 +1,85 @@
+"""Several circuits with a real browser, and with `connect` and a real tor."""
+
+import json
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node.tor.control import open_control
+from pipeline.sources.desktop import virtual_display
+from tests.bench.distant_guests import THIS, make_home, running, sharing
+from tests.system.homes import typed
+from tests.system.slow_link import slow_link
+from tests.system.test_link import folder, watch
+from tests.system.test_link_viewer import BLUE, RED, STANDARD, visiting
+from tests.system.waiting import awaited
+from tests.websocket_client import websocket
+
+__all__ = ["folder"]
+
+pytestmark = pytest.mark.system
+
+
+async def test_browser_survives_a_frozen_circuit_within_one_connection(tmp_path):
+    published, asked = set(), []
+
+    async def publish(announce):
+        asked.append(token := object())
+        published.add(token)
+        try:
+            assert len(published) <= 4
+            announce("example.com" if len(asked) == 8 else f"127.0.0.1:{link.port}")
+            await trio.sleep_forever()
+        finally:
+            published.remove(token)
+
+    async with visiting(tmp_path, STANDARD, publish=publish) as guest:
+        window, stage = guest.window, guest.stage
+        async with slow_link(Random(1), partial(trio.open_tcp_stream, "127.0.0.1", stage.port), (0.05, 0.1)) as link:
+            await window.page.show(stage.link().text())
+            await guest.agree()
+            await awaited("request for the last address", lambda: len(asked) == 8 and len(published) == 1)
+            await window.until(f"lucid.circuits.every(url => url.includes(':{link.port}/'))")
+            (await awaited("spare", lambda: link.desktop_circuits()[1:] and link.desktop_circuits()))[
+                0
+            ].is_frozen = True
+            await guest.types("frozen")
+            await guest.sees(BLUE)
+            guest.stage.desk.say("still here")
+            await window.until("$('unread').textContent === '1'")
+            await guest.sees(RED)
+            assert [len(guest.events(kind)) for kind in ("guest", "left")] == [1, 0]
+            await stage.desk.close()
+            await window.until("lucid.isOver")
+            await guest.saved_visit()
+
+
+async def test_connect_survives_a_closed_circuit_within_one_connection(folder, private_tor):
+    tors = [SimpleNamespace(control=private_tor.controls[n], socks=private_tor.socks[n]) for n in range(2)]
+    owner = await make_home(THIS, folder / "owner", tors[0], private_tor.torrc)
+    guest = await make_home(THIS, folder / "guest", tors[1], private_tor.torrc)
+    async with virtual_display(320, 240) as display, open_control(tors[1].control) as control:
+        async with (
+            sharing(owner, display) as share,
+            running([*guest, "connect", share["link"], "--no-browser"], "url") as visit,
+            websocket(f"{visit['url']}desk") as page,
+        ):
+            since = json.loads(await watch(page, b"R"))["since"]
+
+            async def circuits():
+                await watch(page, b"F")
+                streams = map(str.split, (await control.info("stream-status")).splitlines())
+                found = [
+                    stream[2]
+                    for stream in streams
+                    if stream[1] == "SUCCEEDED" and stream[3] in share["link"].replace("/#", ":80")
+                ]
+                return found if len(found) > 2 else None
+
+            await control.close_circuit((await awaited("spare circuits", circuits))[0])
+            for _ in range(2):
+                assert json.loads(await watch(page, b"R"))["since"] == since
+    assert (await typed(folder / "owner", "verify", "last"))["valid"]
