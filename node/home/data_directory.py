@@ -123,6 +123,8 @@ class Home:
     """Directory of the payrolls of closed payout periods (node/payouts/payrolls/period_close)."""
     inbox = _HomePath("payrolls/inbox")
     """Directory of the payment batches that are waiting for signatures (node/payouts/batches/inbox)."""
+    signed_batches = _HomePath("payrolls/signed")
+    """Directory of the live batches that `payout sign` has signed (node/payouts/batches/batch_files)."""
     scans = _HomePath("payrolls/scans")
     """Directory of the unfinished scans for TRON events (node/tron/nodes/scan_progress)."""
     payout_requests = _HomePath("payrolls/requests")

@@ -414,6 +414,17 @@ ATTEST_BATCH: Final = DaemonCall(
     file="the batch",
 )
 
+
+class KycHashes(TypedDict):
+    """The arguments and the result of `conceal_kyc`."""
+
+    hashes: list[Hex]
+
+
+CONCEAL_KYC: Final = DaemonCall(
+    "conceal_kyc", KycHashes, KycHashes, "Mix the vault's secret into the hashes of KYC references."
+)
+
 SIGN_BATCH: Final = DaemonCall(
     "sign_batch",
     NoFields,
@@ -453,6 +464,18 @@ class BatchTransaction(TypedDict):
     done: bool
     fee: int
     reason: str
+    paid_by: Annotated[
+        str | None,
+        "`another node` if that has sent this transaction, or `another batch`, in which case `txid` is not on TRON and "
+        "`amount` may differ by the fee.",
+    ]
+
+
+class RouterBalance(TypedDict):
+    """The USDT that a router holds."""
+
+    router: Annotated[str, "Its TRON address."]
+    amount: int
 
 
 class SendBatchResult(TypedDict):
@@ -460,6 +483,7 @@ class SendBatchResult(TypedDict):
 
     month: Annotated[int, "The payout period."]
     transactions: Annotated[list[BatchTransaction], "Empty if the call did not wait."]
+    left: NotRequired[Annotated[list[RouterBalance], "What stays in the routers afterwards, if TRON could be asked."]]
     sun: NotRequired[Annotated[int, "With `look`: the most that the batch burns, in millionths of a TRX."]]
 
 

@@ -185,14 +185,12 @@ class Payday:
         batch.unlink(missing_ok=True)
         rows = [f"{format_address(address)},passport seen {at}" for at, address in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
-        await self._run_command(1, "payout", "prepare", str(period), "--trx-price", PRICE, "--out", str(batch))
         await self._run_command(
-            1, "payout", "distribute", str(batch)
-        )  # from here on the batch travels over the nodes' own network
+            1, "payout", "prepare", str(period), "--trx-price", PRICE, "--out", str(batch), "--distribute"
+        )
         await self._run_command(4, "payout", "attest", "--approved", str(seen))
-        for signer in (1, 2):
-            await self._run_command(signer, "payout", "sign", "--yes")
-        sent = await self._run_command(0, "payout", "send")
+        await self._run_command(1, "payout", "sign", "--yes", "--send")
+        sent = (await self._run_command(2, "payout", "sign", "--yes", "--send"))["sent"]
         return [transaction for transaction in sent["transactions"] if transaction["account"] is not None]
 
     async def reported_payments(self, period: int) -> dict[str, int]:

@@ -93,6 +93,11 @@ class Secrets:
         """The keys of all accounts by address, starting with the current one."""
         return {account_address(key): key for key in (self.account_key, *reversed(self.former))}
 
+    @property
+    def kyc_secret(self) -> bytes:
+        """The secret in the hashes of KYC references. It is from the first master key, which every rotation keeps."""
+        return expand(extract(b"", self.masters[0]), b"lucid/kyc/v1", 32)
+
     def session_secret(self, generation: int, session: SessionId) -> bytes:
         """Derive a session's 32-byte secret. Raises UnavailableError if that master key generation is missing."""
         if generation >= len(self.masters):

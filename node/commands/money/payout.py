@@ -2,8 +2,7 @@
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from consensus.ids import Address
 from consensus.records import pack
@@ -11,6 +10,8 @@ from node import value_parsers
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.money import payout_stages
+from node.commands.money.payout_batches import BATCH_HELP, SHOWN, distribute_batch, store_batch
+from node.commands.money.payout_kyc import define_attest, define_check
 from node.commands.money.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.money.payout_setup import define_setup
 from node.commands.options import CommandParser, logged
@@ -20,33 +21,27 @@ from node.exits import DONE, NO
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import BatchFile, PayrollOrder, is_ready, net
+from node.payouts.batches.batch import NEEDED, BatchFile, PayrollOrder, is_ready, net
 from node.payouts.batches.batch_files import (
-    AttestRequest,
-    attest_batch,
     join_batches,
     load_batch,
     prepare_batch,
     review_batch,
-    save_batch,
     sign_batch,
 )
+from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.calls import (
-    PASS_BATCH,
     PAUSE_PAYOUTS,
     SEND_BATCH,
+    BatchTransaction,
     PausePayoutsArguments,
     PrepareBatchArguments,
     SendBatchArguments,
-    StoredBatch,
+    SendBatchResult,
 )
 from node.tron.addresses import format_address
 from node.tron.transactions import txid
 from node.wallet.signers import SignerChoice, device_notice, parse_signer
-
-_BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
-
-SHOWN: Final = 40
 
 
 class SendingDisplay:
@@ -82,6 +77,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"to be sent by {format_time(batch.expires)}."
     )
     console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
+    console.say(f"  For that, {format_amount(batch.fee)} USDT is deducted from each payment.")
     for account in made["frozen"]:
         console.say(f"  {_tron(account)} is left out: USDT has frozen its payout address, so it must set another one.")
     for held in made["held"][:SHOWN]:
@@ -97,34 +93,26 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"  {_tron(account)} is due more than a router's limit for one payment: "
             f"pay it with `lucid-node treasury pay {args.month} {_tron(account)}`"
         )
+    result = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
+    result |= {name: fact for name, fact in made.items() if name != "batch"}
+    has_gone = False
+    if distributes := args.distribute or _offer(console, "Distribute it to the signers now?", "it was not distributed"):
+        result["nodes"] = nodes = distribute_batch(file, home, console)["nodes"]
+        has_gone = any(node["problem"] is None for node in nodes)
+    named = "" if has_gone else f" {shell_word(out)}"
     if workers:
         console.say(
-            f"  {workers} go to node operators, so the compliance key must attest them first: "
-            f"`lucid-node payout attest {shell_word(out)} --approved FILE`"
+            f"{workers} go to node operators, so the compliance key must attest them first: "
+            f"`lucid-node payout attest{named} --template FILE` writes the list to fill in."
         )
-    console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
-    result = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
-    console.result(result | {name: fact for name, fact in made.items() if name != "batch"})
-    return DONE
+    console.say(f"Then two of the three signers run `lucid-node payout sign{named}`")
+    console.result(result)
+    return NO if distributes and not has_gone else DONE
 
 
-def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
-    key = SignerChoice(args.by, args.passphrase_file)
-    request = AttestRequest(load_batch(home, args.file), args.approved, args.days, key)
-    attested = attest_batch(home, request, console.warn)
-    name = _save_batch(args.file, attested.file, home, console)
-    lacking = [payment.account for payment in attested.file.batch.payments if not is_ready(payment)]
-    console.say(f"Attested {format_count(attested.count, 'payment')} in {name}.")
-    for account in lacking[:SHOWN]:
-        doubt = attested.withheld.get(account)
-        why = f"not in {args.approved}" if doubt is None else f"not approved ({doubt})"
-        console.say(f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due.")
-    if len(lacking) > SHOWN:
-        console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
-    withheld = {account.hex(): why for account, why in attested.withheld.items()}
-    console.result({"file": name, "attested": attested.count, "waiting": lacking, "withheld": withheld})
-    return DONE
+def _offer(console: Console, question: str, undone: str) -> bool:
+    """Ask a person at a terminal whether to go on with the next step. A script is not asked, and does not go on."""
+    return console.is_interactive and console.confirm(question, undone, yes=False)
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -137,6 +125,12 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"  {line}")
     if reviewed.waiting:
         console.say(f"  {reviewed.waiting} more are waiting for KYC attestation, and are not paid by this batch.")
+    for rival in reviewed.rivals:
+        signers = " and ".join(format_address(approval.signer) for approval in rival.approvals)
+        console.warn(
+            f"Warning: {signers} signed another batch with some of these payments, which can be sent until "
+            f"{format_time(rival.batch.expires)}. Nobody is paid twice, but sending both can fund a router twice."
+        )
     if (notice := device_notice(args.by, [order.raw for order in orders])) is not None:
         console.say(notice)
     if parse_signer(args.by)[0] == "ledger-blind":
@@ -147,19 +141,27 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress = console.progress("Signing", "", len(orders))
     whole, signer = sign_batch(home, reviewed, SignerChoice(args.by, args.passphrase_file), progress.update)
     progress.end()
-    name = _save_batch(args.file, whole, home, console)
+    name = store_batch(args.file, whole, home, console)
     signed = len(whole.approvals)
-    next_step = (
-        f"To pay, run `lucid-node payout send {shell_word(name)}`." if signed > 1 else "One more signer is needed."
-    )
-    console.say(f"Signed {len(orders)} transactions with {format_address(signer)}. {next_step}")
-    console.result({"file": name, "signer": signer, "signatures": signed, "transactions": len(orders)})
+    console.say(f"Signed {len(orders)} transactions with {format_address(signer)}.")
+    result = {"file": name, "signer": signer, "signatures": signed, "transactions": len(orders)}
+    if signed < NEEDED:
+        console.say("One more signer is needed.")
+    elif args.send or (
+        not args.yes and _offer(console, "Send the payments now? They cannot be undone.", "nothing was sent")
+    ):
+        sent = _send_batch(whole, home, console)
+        console.result({**result, "sent": sent})
+        return _exit_code(sent)
+    else:
+        console.say(f"To pay, run `lucid-node payout send {shell_word(name)}`.")
+    console.result(result)
     return DONE
 
 
 def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send a payment batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
-    result = _distribute_batch(load_batch(home, args.file).file, home, console)
+    result = distribute_batch(load_batch(home, args.file).file, home, console)
     has_gone = any(node["problem"] is None for node in result["nodes"])
     if has_gone:
         console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
@@ -173,22 +175,44 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     lines = _describe_sending(whole, home, with_cost=console.is_interactive and not args.yes)
     if not confirm_irreversible(console, lines, "Send them?", "nothing was sent", yes=args.yes):
         return NO
+    result = _send_batch(whole, home, console)
+    console.result(result)
+    return _exit_code(result)
+
+
+def _exit_code(sent: SendBatchResult) -> int:
+    return DONE if all(transaction["done"] for transaction in sent["transactions"]) else NO
+
+
+def _send_batch(whole: BatchFile, home: Home, console: Console) -> SendBatchResult:
+    """Send a batch through the daemon, and print what the chain says about each payment."""
     progress = console.progress("Sending", "")
-    advice = "the node sends the rest; repeat the command to see the result"
+    advice = "the node sends the rest; `lucid-node payout send` shows the result"
     with memory_file(pack(whole)) as fd, explain_interruption(advice):
         result = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
     progress.end()
     payments = [transaction for transaction in result["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
-        end = "" if one["done"] else f"  not paid: {one['reason']}"
-        console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {one['txid']}{end}")
+        console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {_outcome(one)}")
     if len(payments) > SHOWN:
         console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
     paid = sum(payment["done"] for payment in payments)
     next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
     console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
-    console.result(result)
-    return DONE if paid == len(payments) else NO
+    for left in result.get("left", ()):
+        console.say(
+            f"{format_amount(left['amount'])} USDT stay in the router {left['router']}. The next batch uses them, "
+            f"or `lucid-node treasury reclaim {left['router']}` returns them."
+        )
+    return result
+
+
+def _outcome(payment: BatchTransaction) -> str:
+    if not payment["done"]:
+        return f"{payment['txid']}  not paid: {payment['reason']}"
+    if payment["paid_by"] == PaidBy.BATCH:
+        return f"paid by {PaidBy.BATCH}"
+    return payment["txid"] + (f"  paid by {payment['paid_by']}" if payment["paid_by"] else "")
 
 
 def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -199,33 +223,6 @@ def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"The routers are {'now' if result['changed'] else 'already'} {state}.")
     console.result(result)
     return DONE
-
-
-def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
-    """Save a payment batch to the named file, or distribute it to the signers if none was named. Return its path."""
-    if name is None:
-        return str(_distribute_batch(file, home, console)["file"])
-    save_batch(name, file)
-    return name
-
-
-def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBatch:
-    """Distribute a payment batch to the signers' nodes through the daemon, and print which of them received it."""
-    progress = console.progress("Distributing")
-    with memory_file(pack(file)) as fd:
-        show_progress = lambda update: progress.show(f"Sent to {update['done']} of {update['of']} nodes")  # noqa: E731
-        result = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
-    progress.end()
-    problems = [node for node in result["nodes"] if node["problem"] is not None]
-    console.say(f"Sent to {len(result['nodes']) - len(problems)} of {len(result['nodes'])} participating nodes.")
-    for problem in problems:
-        console.say(f"  node {problem['node'][:12]}: {problem['problem']}")
-    if not result["nodes"]:
-        console.say(
-            "  No other signer's node is known: list them as partners under [payouts] in config.toml, "
-            "or send the file yourself."
-        )
-    return result
 
 
 def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
@@ -279,9 +276,9 @@ def define_payout(parser: CommandParser) -> None:
     """Define `lucid-node payout`."""
     parser.describe(
         None,
-        "The network's author runs `setup` once. For each payout period, one node runs `prepare` and `distribute`, "
-        "the holder of the compliance key runs `attest`, and two of the three signers run `sign`. "
-        "`send` then makes the payments.",
+        "The network's author runs `setup` once. For each payout period, one node runs `prepare --distribute`, "
+        "the holder of the compliance key runs `attest`, and two of the three signers run `sign --send`. "
+        "The second signature makes the payments.",
     )
     parser.add_command(
         "setup", "create the network's treasury and payout routers on TRON", define_setup, aliases=["found"]
@@ -290,7 +287,8 @@ def define_payout(parser: CommandParser) -> None:
     parser.add_command(
         "distribute", "send a batch to the nodes that attest and sign it", _define_distribute, aliases=["pass"]
     )
-    parser.add_command("attest", "attest recipients' KYC status with the compliance key", _define_attest)
+    parser.add_command("attest", "attest recipients' KYC status with the compliance key", define_attest)
+    parser.add_command("check-kyc", "compare a KYC hash on TRON with your reference", define_check)
     parser.add_command("sign", "recalculate a batch on this node, review it and sign it", _define_sign)
     parser.add_command("send", "broadcast a batch with two signatures and wait until it is final", _define_send)
     parser.add_command(
@@ -327,6 +325,11 @@ def _define_prepare(parser: CommandParser) -> None:
     )
     parser.add_argument("--skip", metavar="TRON-ACCOUNT", nargs="+", help="accounts to leave for a later batch")
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: payouts-PERIOD.batch)")
+    parser.add_argument(
+        "--distribute",
+        action="store_true",
+        help="also send it to the nodes that attest and sign it, and exit with 1 if it reaches none",
+    )
 
 
 def _define_distribute(parser: CommandParser) -> None:
@@ -338,46 +341,18 @@ def _define_distribute(parser: CommandParser) -> None:
     parser.add_argument("file", metavar="FILE", help="the batch file")
 
 
-def _define_attest(parser: CommandParser) -> None:
-    parser.describe(
-        logged(attest),
-        "Do this before anyone signs the batch.",
-        examples=["lucid-node payout attest --approved approved.txt"],
-    )
-    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
-    parser.add_argument(
-        "--approved",
-        metavar="FILE",
-        required=True,
-        help="a list with one row per person: the account, your reference for the identity documents, and optionally "
-        "a status",
-    )
-    parser.add_argument(
-        "--by",
-        metavar="SIGNER",
-        default="vault",
-        help="where the compliance key is: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
-    )
-    parser.add_argument(
-        "--days",
-        metavar="N",
-        type=partial(value_parsers.integer, low=1, high=365, what="a number of days"),
-        default=30,
-        help="how many days the attestation is valid (default: 30)",
-    )
-
-
 def _define_sign(parser: CommandParser) -> None:
     parser.describe(
         logged(sign), examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"]
     )
-    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
+    parser.add_argument("file", metavar="FILE", nargs="?", help=BATCH_HELP)
     parser.add_argument(
         "--by",
         metavar="SIGNER",
         default="vault",
         help="the key to sign with: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
     )
+    parser.add_argument("--send", action="store_true", help="if yours is the second signature, also make the payments")
     add_yes(parser)
 
 
@@ -388,7 +363,7 @@ def _define_send(parser: CommandParser) -> None:
         examples=["lucid-node payout send payouts-3.batch"],
     )
     parser.add_argument(
-        "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
+        "file", metavar="FILE", nargs="*", help=f"{BATCH_HELP}; copies with one signature each are merged"
     )
     add_yes(parser)
 

@@ -95,7 +95,10 @@ class PayoutFeature:
         self._exchange.register(control)
         self._stages = _stage_api(context, payrolls, tron)
         self._stages.register(control)
-        SigningApi(payouts, builder, self._exchange, signers, keys, tracker).register(control)
+        kyc_secret = context.opened.secrets.kyc_secret
+        SigningApi(payouts, builder, self._exchange, signers, keys, context.network, kyc_secret, tracker).register(
+            control
+        )
         planner = OrderPlanner(
             context.network,
             payouts,

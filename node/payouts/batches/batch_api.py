@@ -84,39 +84,46 @@ class PayoutPauseApi:
         self._tron = tron
         self._outbox = outbox
         self._keys = keys
+        self._pausing = trio.Lock()
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.PAUSE_PAYOUTS, self._pause)
 
     async def _pause(self, request: Request[calls.PausePayoutsArguments]) -> calls.PausePayoutsResult:
         """Pause or resume both routers, and return those whose state changed."""
-        pause = request.args.get("pause") is not False
+        async with self._pausing:
+            return await self._set_paused(pause=request.args.get("pause") is not False)
+
+    async def _set_paused(self, *, pause: bool) -> calls.PausePayoutsResult:
         changed = []
         for router in (self._payouts.router, self._payouts.kyc_router):
             data = routers.PAUSE if pause else routers.UNPAUSE
             pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
             own = select_account(self._keys, [Address(pauser)])
-            now = await self._tron.view(router, routers.call("paused()"), own)
-            if bool(int.from_bytes(now.output, "big")) is pause:
-                continue
             tried = await self._tron.view(router, data, own)
+            if await self._is_paused(router) is pause:  # asked second, in case another node has just done it
+                continue
             if tried.refusal is not None:
                 raise UnavailableError(routers.refusal(tried.output))
             newest = await self._tron.newest()
             limit = 2 * tried.energy * (await self._tron.prices()).energy
             raw = draft(ContractCall(own, router, data), newest.ref, newest.time, newest.time + 600_000, limit)
-            key = ("payout pause", router, newest.time)
+            key = ("payout pause", router, txid(raw))
             await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[own], txid(raw)),))})
             try:
                 row = await self._outbox.wait_settled(key)
             except BroadcastRefusedError as error:
                 raise UnavailableError(f"TRON rejected the transaction: {error}") from error
-            if row.state is not OutcomeState.SOLID:
+            if row.state is OutcomeState.SOLID:
+                changed.append(router.hex())
+            elif await self._is_paused(router) is not pause:
                 raise UnavailableError(
                     f"the router {format_address(router)} is unchanged: {row.reason or 'the transaction expired'}"
                 )
-            changed.append(router.hex())
         return {"paused": pause, "changed": changed}
+
+    async def _is_paused(self, router: Address) -> bool:
+        return any((await self._tron.view(router, routers.call("paused()"), self._payouts.treasury)).output)
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -196,7 +203,7 @@ class BatchApi:
             await request.progress({"done": done, "of": of, "problem": problem})
 
         results = await self._disbursing.send(file, progress)
-        return {
+        sent: calls.SendBatchResult = {
             "month": file.batch.month,
             "transactions": [
                 {
@@ -208,10 +215,14 @@ class BatchApi:
                     "done": result.sent.state is OutcomeState.SOLID,
                     "fee": result.sent.fee,
                     "reason": result.sent.reason,
+                    "paid_by": result.paid_by,
                 }
                 for result in results
             ],
         }
+        if (left := await self._disbursing.left_in_routers()) is not None:
+            sent["left"] = [{"router": format_address(router), "amount": amount} for router, amount in left.items()]
+        return sent
 
 
 def _since(address: PayoutAddress) -> int:

@@ -1,18 +1,16 @@
-"""Prepares, attests and signs payment batches outside the daemon, which has no token or Ledger."""
+"""Prepares and signs payment batches outside the daemon, which has no token or Ledger."""
 
-import time
 from base64 import b64decode
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.records import pack
 from node.control.client import ask, memory_file
-from node.exits import CheckFailedError, CommandError, UsageError
+from node.exits import CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -24,20 +22,17 @@ from node.payouts.batches.batch import (
     BatchFile,
     PayrollOrder,
     check_payable,
+    is_ready,
     merge_batches,
     read_batch,
     transactions,
 )
-from node.payouts.batches.inbox import list_batches
-from node.payouts.batches.kyc import attest_payments, check_not_withdrawn
-from node.payouts.batches.kyc_list import decode_list, read_kyc_list
-from node.payouts.calls import PAYOUT_DUTIES, PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
+from node.payouts.batches.inbox import batch_id, list_batches
+from node.payouts.calls import PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
 from node.payouts.multisig.treasury import check_is_signer
-from node.tron.addresses import format_address
 from node.wallet.signers import SignerChoice, sign_all, signer
 from pipeline import durable
-
-APPROVED_BYTES_MAX: Final = 4 << 20
+from pipeline.clock import wall_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,25 +44,6 @@ class LoadedBatch:
 
 
 @dataclass(frozen=True, slots=True)
-class AttestRequest:
-    """A batch to attest for `days`, the file that lists the identity checks, and the compliance key."""
-
-    batch: LoadedBatch
-    approved: str
-    days: int
-    key: SignerChoice
-
-
-@dataclass(frozen=True, slots=True)
-class AttestedBatch:
-    """A batch with its new attestations, their number, and the reason for each account that the list withholds."""
-
-    file: BatchFile
-    count: int
-    withheld: Mapping[Address, str]
-
-
-@dataclass(frozen=True, slots=True)
 class ReviewedBatch:
     """A batch that this node calculates the same, its transactions, and the number of payments awaiting KYC."""
 
@@ -75,6 +51,8 @@ class ReviewedBatch:
     orders: Sequence[PayrollOrder]
     signers: Sequence[Address]
     waiting: int
+    rivals: Sequence[BatchFile]
+    """Other batches with some of the same payments that have a signature and can still be sent."""
 
 
 def prepare_batch(home: Home, request: PrepareBatchArguments, out: str) -> tuple[BatchFile, PrepareBatchResult]:
@@ -126,34 +104,6 @@ def join_batches(home: Home, names: Sequence[str | None]) -> BatchFile:
         raise UsageError(str(error)) from error
 
 
-def attest_batch(home: Home, request: AttestRequest, warn: Callable[[str], None]) -> AttestedBatch:
-    """Sign with the compliance key that the approved recipients have passed the identity check (KYC)."""
-    file, payouts = request.batch.file, request.batch.payouts
-    data = read_input(request.approved, APPROVED_BYTES_MAX, "list of approved accounts")
-    checks = read_kyc_list(decode_list(data, request.approved), request.approved)
-    check_not_withdrawn(file, checks)
-    expires_s = int(time.time()) + request.days * 86_400
-    compliance = compliance_key(home, payouts, warn)
-    with signer(home, request.key.spec, request.key.passphrase_file, [compliance]) as key:
-        if key.address != compliance:
-            raise CheckFailedError(
-                f"this node does not have the compliance key {format_address(compliance)}: "
-                f"its account is {format_address(key.address)}; name a token or a Ledger with --by"
-            )
-        file = attest_payments(file, payouts, checks.approved, key, expires_s)
-    count = sum(payment.is_worker and payment.account in checks.approved for payment in file.batch.payments)
-    return AttestedBatch(file, count, checks.withheld)
-
-
-def compliance_key(home: Home, payouts: Payouts, warn: Callable[[str], None]) -> Address:
-    """Return the key that the routers require. The treasury can replace it, which only a running node sees."""
-    try:
-        return Address(bytes.fromhex(ask(home.path, PAYOUT_DUTIES)["compliance"]))
-    except CommandError as error:
-        warn(f"Warning: assuming that the network file's compliance key was not replaced ({error}).")
-        return payouts.compliance
-
-
 def review_batch(home: Home, batch: LoadedBatch) -> ReviewedBatch:
     """Have the daemon recalculate a batch. Raises CommandError if it must not be signed."""
     file = batch.file
@@ -161,7 +111,22 @@ def review_batch(home: Home, batch: LoadedBatch) -> ReviewedBatch:
         review = ask(home.path, REVIEW_BATCH, fd=fd)
     check_payable(file.batch)
     signers = [Address(bytes.fromhex(account)) for account in review["signers"]]
-    return ReviewedBatch(file, transactions(file.network, batch.payouts, file.batch), signers, len(review["waiting"]))
+    orders = transactions(file.network, batch.payouts, file.batch)
+    return ReviewedBatch(file, orders, signers, len(review["waiting"]), find_rivals(home, file))
+
+
+def find_rivals(home: Home, file: BatchFile) -> list[BatchFile]:
+    """Return the other live batches with some of these payments that this node has signed or received signed."""
+    accounts = {payment.account for payment in file.batch.payments if is_ready(payment)}
+    known = (waiting.file for folder in (home.inbox, home.signed_batches) for waiting in list_batches(folder))
+    rivals = {
+        other.batch: other
+        for other in known
+        if other.approvals and other.batch != file.batch and other.batch.expires > wall_ms()
+        if other.batch.month == file.batch.month and other.batch.routers == file.batch.routers
+        if any(is_ready(payment) and payment.account in accounts for payment in other.batch.payments)
+    }
+    return [*rivals.values()]
 
 
 def sign_batch(
@@ -171,7 +136,18 @@ def sign_batch(
     with signer(home, choice.spec, choice.passphrase_file, batch.signers) as key:
         check_is_signer(key.address, batch.signers)
         approval = Approval(key.address, sign_all(key, [order.raw for order in batch.orders], progress))
-    return merge_batches([batch.file, BatchFile(batch.file.network, batch.file.batch, (approval,))]), approval.signer
+    whole = merge_batches([batch.file, BatchFile(batch.file.network, batch.file.batch, (approval,))])
+    _remember_signed(home.signed_batches, whole)
+    return whole, approval.signer
+
+
+def _remember_signed(folder: Path, file: BatchFile) -> None:
+    with explain_os_errors(f"cannot write to {folder}"):
+        for earlier in list_batches(folder):
+            if earlier.file.batch.expires <= wall_ms():
+                earlier.path.unlink(missing_ok=True)
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        durable.replace(folder / f"{batch_id(file)[:16]}.batch", pack(file))
 
 
 def save_batch(name: str, file: BatchFile) -> None:

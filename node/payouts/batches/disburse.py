@@ -9,7 +9,7 @@ even if another node sends the same period.
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -23,6 +23,7 @@ from node.exits import CheckFailedError, UnavailableError, explain_os_errors
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches import batch
+from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
 from node.store import Key
@@ -48,6 +49,7 @@ class PayoutResult(NamedTuple):
 
     order: batch.PayrollOrder
     sent: TronOutboxEntry
+    paid_by: PaidBy | None = None
 
 
 SendProgress = Callable[[int, int, str], Awaitable[None]]
@@ -116,7 +118,7 @@ class PayoutSender:
         posted = {self._key(file, order): (order, one) for order, one in signed}
         unsent = [order for order, _ in self._unsent(posted).values()]
         if self._checker is None or not unsent:
-            return posted, BatchClearance(0, frozenset(), {})
+            return posted, BatchClearance(0, {}, {})
         incoming = {
             order.to: order.amount
             for key, (order, _) in posted.items()
@@ -137,6 +139,11 @@ class PayoutSender:
         with self._reporting(file):
             posted, clearance = await self._clear(file)
             path = self._store(file)
+            posted = {
+                key: (order, signed)
+                for key, (order, signed) in posted.items()
+                if order.payment is not None or order.to not in clearance.funded
+            }
             if retry:
                 self._outbox.retry(posted)
             self._report(file, "")
@@ -146,7 +153,7 @@ class PayoutSender:
                 await progress(done, len(posted), problem)
 
             funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
-            outcomes = await self._send_and_wait(funding, {}, 0, report)
+            outcomes = await self._send_and_wait(funding, {}, (), 0, report)
             if lost := [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]:
                 path.unlink(missing_ok=True)
                 raise UnavailableError(
@@ -157,8 +164,11 @@ class PayoutSender:
             known = {*clearance.elsewhere, *clearance.withheld}
             fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
             withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
-            outcomes += await self._send_and_wait(payments, withheld, len(outcomes), report)
-            outcomes = await self._explain(file, outcomes, withheld)
+            refused = [order for order in fresh if txid(order.raw) in withheld]
+            made = {**clearance.elsewhere, **await self._paid_elsewhere(file, refused)}
+            withheld |= {name: "" for name, by in made.items() if by is PaidBy.BATCH}
+            outcomes += await self._send_and_wait(payments, withheld, made, len(outcomes), report)
+            outcomes = await self._explain(file, await self._credit_others(file, outcomes, made), withheld)
             path.unlink(missing_ok=True)
             unpaid = [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]
             self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
@@ -166,6 +176,30 @@ class PayoutSender:
 
     async def _simulate(self, file: batch.BatchFile, orders: Sequence[batch.PayrollOrder]) -> Mapping[Digest, str]:
         return {} if self._checker is None else await self._checker.simulate(file.batch, orders)
+
+    async def _paid_elsewhere(
+        self, file: batch.BatchFile, orders: Sequence[batch.PayrollOrder]
+    ) -> Mapping[Digest, PaidBy]:
+        return await self._checker.paid_elsewhere(file, orders) if self._checker and orders else {}
+
+    async def _credit_others(
+        self, file: batch.BatchFile, sent: list[PayoutResult], made: Mapping[Digest, PaidBy]
+    ) -> list[PayoutResult]:
+        """Count the payments as made that failed here because another node was faster."""
+        unpaid = [one.order for one in sent if one.sent.state is not OutcomeState.SOLID]
+        elsewhere = {**made, **await self._paid_elsewhere(file, [one for one in unpaid if txid(one.raw) not in made])}
+        return [
+            PayoutResult(one.order, replace(one.sent, state=OutcomeState.SOLID, reason=""), paid_by)
+            if (paid_by := elsewhere.get(txid(one.order.raw)))
+            else one
+            for one in sent
+        ]
+
+    async def left_in_routers(self) -> Mapping[Address, int] | None:
+        """Return the µUSDT that stay in each router, or None if that cannot be found out now."""
+        with suppress(UnavailableError):
+            return None if self._checker is None else await self._checker.left_in_routers()
+        return None
 
     async def _explain(
         self, file: batch.BatchFile, sent: list[PayoutResult], withheld: Mapping[Digest, str]
@@ -177,24 +211,29 @@ class PayoutSender:
         except UnavailableError:  # the outcomes are final, with or without an explanation
             return sent
         return [
-            PayoutResult(order, replace(sent, reason=why.get(sent.txid, sent.reason)[:REASON_MAX]))
-            for order, sent in sent
+            one._replace(sent=replace(one.sent, reason=why.get(one.sent.txid, one.sent.reason)[:REASON_MAX]))
+            for one in sent
         ]
 
     async def _send_and_wait(
         self,
         posted: _Postings,
         withheld: Mapping[Digest, str],
+        made: Collection[Digest],
         done: int,
         report: Callable[[int, str], Awaitable[None]],
     ) -> list[PayoutResult]:
-        """Send the transactions that are not withheld, and wait for their outcomes. Raises UnavailableError."""
+        """Send the transactions that are not withheld, and wait for their outcomes. Raises UnavailableError.
+
+        `made` are those that are withheld only because another node has made their payments.
+        """
         unsent = {key: signed for key, (_, signed) in self._unsent(posted).items()}
         left_out = {
             key: TronOutboxEntry(*signed, OutcomeState.FAILED, 0, 0, 0, why[:REASON_MAX], ())
             for key, signed in unsent.items()
             if (why := withheld.get(txid(signed.raw))) is not None
         }
+        refused = [row.reason for row in left_out.values() if row.txid not in made]
         await self._outbox.put({key: signed for key, signed in unsent.items() if key not in left_out})
         while True:
             results = [PayoutResult(order, left_out.get(key) or self._row(key)) for key, (order, _) in posted.items()]
@@ -205,7 +244,7 @@ class PayoutSender:
                     "this node keeps trying until the batch expires, and `lucid-node payout send` tries again at once"
                 )
             delays = [self._outbox.delays[key] for key in posted if key in self._outbox.delays]
-            problem = _summary("{} delayed", delays) or _summary(_UNPAID, [row.reason for row in left_out.values()])
+            problem = _summary("{} delayed", delays) or _summary(_UNPAID, refused)
             await report(done + over, problem)
             if over == len(results):
                 return results

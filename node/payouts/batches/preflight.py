@@ -6,20 +6,19 @@ CheckFailedError means that the batch can never be sent, and UnavailableError th
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import SIGNING, BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
-from node.payouts.batches.chain_state import RouterState, TokenHolder, find_paid, read_holders, read_routers
+from node.payouts.batches.chain_state import RouterState, TokenHolder, read_holders, read_routers
 from node.payouts.batches.estimate import find_one_off, measure_costs, with_reserve
-from node.payouts.payrolls.payroll import payment_id
-from node.secp256k1 import signer_of_digest
+from node.payouts.batches.kyc import is_attested_by
+from node.payouts.batches.paid_elsewhere import PaidBy, find_made, wait_paid_elsewhere
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.reader import ContractRead, ask_each, read_numbers
-from node.tron.responses import OutcomeState, TronAccount
+from node.tron.reader import ContractRead, ask_each, read_balance, read_numbers
+from node.tron.responses import TronAccount
 from node.tron.transactions import ContractCall, operations_of, read, txid
 from node.tron.worker_client import Tron
 
@@ -34,10 +33,12 @@ class BatchClearance(NamedTuple):
 
     sun: int
     """The most that the transactions burn."""
-    elsewhere: frozenset[Digest]
-    """The IDs of the transactions that another node has already sent."""
+    elsewhere: Mapping[Digest, PaidBy]
+    """The orders that another node has already carried out, by transaction ID."""
     withheld: Mapping[Digest, str]
     """The payments that would fail and must be left out, as a map from transaction ID to the reason."""
+    funded: frozenset[Address] = frozenset()
+    """The routers that hold enough without this batch's transfer, such as after that of another batch."""
 
 
 class BatchChecker:
@@ -59,11 +60,26 @@ class BatchChecker:
 
         `incoming` has the µUSDT that are on their way to each router.
         """
+        while True:
+            elsewhere = await self.paid_elsewhere(file, orders)
+            rest = [order for order in orders if txid(order.raw) not in elsewhere]
+            try:
+                return await self._check_rest(file, rest, elsewhere, signers, incoming)
+            except (CheckFailedError, UnavailableError):
+                if not await find_made(self._tron, self._payouts, file, rest):  # or else another node was paying
+                    raise
+
+    async def _check_rest(
+        self,
+        file: BatchFile,
+        orders: Sequence[PayrollOrder],
+        elsewhere: Mapping[Digest, PaidBy],
+        signers: Collection[Address],
+        incoming: Mapping[Address, int],
+    ) -> BatchClearance:
         batch = file.batch
-        elsewhere = await self._sent_elsewhere(file, orders)
-        orders = [order for order in orders if txid(order.raw) not in elsewhere]
-        if not orders:
-            return BatchClearance(0, elsewhere, {})
+        if not any(order.payment for order in orders):
+            return BatchClearance(0, elsewhere, {}, frozenset(order.to for order in orders))
         ends = max(self._now(), (await self._tron.newest()).time) + FUNDING_MS + PAYMENT_MS * len(orders)
         if batch.expires <= ends:
             raise CheckFailedError(
@@ -72,20 +88,31 @@ class BatchChecker:
         holders = await read_holders(self._tron, self._payouts, [order.to for order in orders])
         withheld = {txid(order.raw): routers.frozen(order.to) for order in orders if holders[order.to].is_frozen}
         payments = [order.payment for order in orders if order.payment and txid(order.raw) not in withheld]
-        funding = {order.to: order.amount for order in orders if order.payment is None}
+        offered = {order.to: order.amount for order in orders if order.payment is None}
+        funding = dict(offered)
         await self._check_attestations(file, payments, ends)
         states = await read_routers(self._tron, self._payouts)
         for is_worker, router in states.items():
             amounts = [net(batch, payment) for payment in payments if payment.is_worker is is_worker]
+            if holders[router.address].balance >= sum(amounts):
+                funding.pop(router.address, None)
             expected = funding.get(router.address, 0) + incoming.get(router.address, 0)
             _check_router(router, amounts, holders[router.address].balance + expected)
+        if funding and (
+            others := sum(by is PaidBy.BATCH for by in elsewhere.values())
+        ):  # the router would get too much
+            raise CheckFailedError(
+                f"{others} of these payments were already made by another batch: "
+                f"prepare payout period {batch.month} again for the rest"
+            )
         check_funds(holders[self._payouts.treasury], sum(funding.values()))
         one_off = await find_one_off(self._tron, file.network, self._payouts, states, batch.month, payments)
         costs = await measure_costs(self._tron, self._payouts, states, holders, one_off)
         _check_permission(costs.treasury, signers)
         if (needed := costs.needed_limit(payments)) > batch.fee_limit:
             raise CheckFailedError(_over_limit(needed, batch))
-        return BatchClearance(costs.check_affordable(list(funding), payments), elsewhere, withheld)
+        sun = costs.check_affordable(list(funding), payments)
+        return BatchClearance(sun, elsewhere, withheld, frozenset(offered.keys() - funding.keys()))
 
     async def simulate(self, batch: PayrollBatch, orders: Sequence[PayrollOrder]) -> dict[Digest, str]:
         """Simulate each payment through its funded router; return why some would fail, by transaction ID."""
@@ -103,28 +130,15 @@ class BatchChecker:
         problems = await ask_each(problem, orders)
         return {txid(order.raw): why for order, why in zip(orders, problems, strict=True) if why is not None}
 
-    async def _sent_elsewhere(self, file: BatchFile, orders: Sequence[PayrollOrder]) -> frozenset[Digest]:
-        """Return the transactions that are already final. Raises CheckFailedError if other ones made some payments.
+    async def paid_elsewhere(self, file: BatchFile, orders: Sequence[PayrollOrder]) -> Mapping[Digest, PaidBy]:
+        """Return those of some orders that another node has carried out. Raises UnavailableError."""
+        return await wait_paid_elsewhere(self._tron, self._payouts, file, orders)
 
-        The routers would be overfunded, and each rejected payment would cost a fee.
-        """
-        batch = file.batch
-        names = {
-            payment_id(file.network, batch.month, order.payment.account): txid(order.raw)
-            for order in orders
-            if order.payment is not None
-        }
-        paid = [names[name] for name in await find_paid(self._tron, self._payouts, names)]
-
-        asked = paid + [txid(order.raw) for order in orders if order.payment is None]
-        outcomes = await self._tron.outcomes([(name, batch.expires) for name in asked]) if asked else []
-        final = {name for name, outcome in zip(asked, outcomes, strict=True) if outcome.state is OutcomeState.SOLID}
-        if others := set(paid) - final:
-            raise CheckFailedError(
-                f"{len(others)} of these payments were already made by another batch, or another node is sending this "
-                f"one: prepare payout period {batch.month} again for the rest"
-            )
-        return frozenset(final)
+    async def left_in_routers(self) -> dict[Address, int]:
+        """Return the µUSDT of each router that holds some. Raises UnavailableError."""
+        both = self._payouts.router, self._payouts.kyc_router
+        balances = {router: await read_balance(self._tron, self._payouts.usdt, router) for router in both}
+        return {router: balance for router, balance in balances.items() if balance}
 
     async def _check_attestations(self, file: BatchFile, payments: Sequence[PayrollPayment], ends: int) -> None:
         """Raise CheckFailedError unless the router's compliance key has attested each payment until `ends`."""
@@ -136,7 +150,7 @@ class BatchChecker:
         key = Address(number.to_bytes(32, "big")[12:])
         for payment, attestation in attested:
             digest = to_attest(file.network, self._payouts, file.batch, payment, attestation.kyc, attestation.expires_s)
-            if not _is_signed_by(key, digest, attestation.signature):
+            if not is_attested_by(key, digest, attestation.signature):
                 problem = f"is not signed by the router's compliance key, {format_address(key)}"
             elif attestation.expires_s * 1000 < ends:
                 problem = "expires before the payment can be made"
@@ -155,13 +169,6 @@ def check_funds(treasury: TokenHolder, needed: int) -> None:
             f"the treasury has {format_amount(treasury.balance)} USDT, but these payments need "
             f"{format_amount(needed)}: nobody is paid until the rest arrives"
         )
-
-
-def _is_signed_by(key: Address, digest: Digest, signature: bytes) -> bool:
-    try:
-        return signer_of_digest(digest, signature) == key
-    except MalformedError:
-        return False
 
 
 def _check_router(router: RouterState, amounts: Sequence[int], funds: int) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from consensus.ids import Address
+from consensus.ids import Address, Digest, Network
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UsageError
@@ -20,8 +20,8 @@ from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.batches.batch import Approval, BatchFile, check_payable
 from node.payouts.batches.batch_api import read_batch_fd
-from node.payouts.batches.kyc import attest_payments, check_not_withdrawn
-from node.payouts.batches.kyc_list import read_kyc_list
+from node.payouts.batches.kyc import approved_in, attest_payments, check_not_withdrawn, conceal, kyc_hash
+from node.payouts.batches.kyc_list import FORM, read_kyc_list
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.batches.signature_exchange import SignatureExchange
 from node.payouts.multisig.router_keys import RouterKeys, RouterKeyTracker
@@ -45,11 +45,14 @@ class SigningApi:
     _passing: SignatureExchange
     _signers: Callable[[], Awaitable[Collection[Address]]]
     _keys: Mapping[Address, bytes]
+    _network: Network
+    _kyc_secret: bytes
     _tracker: RouterKeyTracker | None = None
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.PAYOUT_DUTIES, self._duties)
         control.register(calls.ATTEST_BATCH, self._attest)
+        control.register(calls.CONCEAL_KYC, self._conceal)
         control.register(calls.SIGN_BATCH, self._sign)
 
     async def _router_keys(self) -> RouterKeys:
@@ -72,10 +75,9 @@ class SigningApi:
     async def _attest(self, request: Request[calls.AttestBatchArguments]) -> calls.StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
         kyc = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
-        if not (seen := kyc.approved):
+        if not kyc.approved:
             raise UsageError(
-                f"the list approves nobody ({next(iter(kyc.withheld.values()), 'it has no account')}): "
-                "write each account, then your reference for the identity documents"
+                f"the list approves nobody ({next(iter(kyc.withheld.values()), 'it has no account')}): {FORM}"
             )
         compliance = (await self._router_keys()).compliance
         secret = self._keys.get(compliance)
@@ -83,9 +85,21 @@ class SigningApi:
             raise CheckFailedError(f"none of this node's accounts is the compliance key, {format_address(compliance)}")
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         check_not_withdrawn(file, kyc)
+        hashes = {
+            account: conceal(self._network, self._kyc_secret, kyc_hash(self._network, account, reference))
+            for account, reference in approved_in(file, kyc).items()
+        }
         return await self._passing.submit(
-            attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
+            attest_payments(file, self._payouts, hashes, secret, int(time.time()) + LASTS_S)
         )
+
+    async def _conceal(self, request: Request[calls.KycHashes]) -> calls.KycHashes:
+        """Mix the vault's secret into the hashes of KYC references."""
+        try:
+            plain = [Digest(bytes.fromhex(one)) for one in request.args["hashes"]]
+        except ValueError as error:
+            raise UsageError("the argument hashes must be a list of hex digits") from error
+        return {"hashes": [conceal(self._network, self._kyc_secret, one).hex() for one in plain]}
 
     async def _sign(self, request: Request[NoFields]) -> calls.StoredBatch:
         """Sign a batch after checking that this node computes the same payments."""

@@ -20,6 +20,7 @@ from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import ledger_spans
 from node.payouts.batches.batch import NEEDED, BatchFile, is_ready, net
+from node.payouts.batches.batch_files import find_rivals
 from node.payouts.batches.inbox import batch_id, list_batches
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.calls import (
@@ -118,6 +119,7 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
         "is_signed": len(signed) >= NEEDED,
         "is_mine": duties is not None and duties["account"] in signed,
         "trouble": trouble,
+        "has_rival": bool(find_rivals(home, file)),
         "sent": sent,
     }
 

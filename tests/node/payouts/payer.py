@@ -83,18 +83,20 @@ class PayingNetwork:
         return (await self.preparing(lists).prepare(lists.period if lists else 0, 300_000, {})).batch
 
     def attested(self, batch: PayrollBatch, key: bytes = COMPLIANCE, lasts_s: int = 86_400) -> PayrollBatch:
-        seen = {payment.account: "passport" for payment in batch.payments}
+        seen = {payment.account: Digest(b"k" * 32) for payment in batch.payments}
         file = BatchFile(NETWORK, batch, ())
         return attest_payments(file, self.payouts, seen, key, batch.made // 1000 + lasts_s).batch
 
-    async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
+    async def pause(self, secret: bytes, *, pause: bool, outbox: TronOutbox | None = None) -> list[Address]:
         """Pause or resume payouts with this key, and return the routers that changed."""
 
         async def ignore_event(_update: Mapping[str, Any]) -> None:
             """Ignore progress events."""
 
         control = ControlServer(Path())
-        PayoutPauseApi(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
+        PayoutPauseApi(self.payouts, self.tron, outbox or self.faucet.outbox, {address_of(secret): secret}).register(
+            control
+        )
         return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, ignore_event)))["changed"])
 
     def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:

@@ -55,7 +55,7 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
             )
             exchange.register(control)
             BatchApi(NETWORK, builder, sender, signers).register(control)
-            SigningApi(payouts, builder, exchange, signers, keys).register(control)
+            SigningApi(payouts, builder, exchange, signers, keys, NETWORK, bytes(32)).register(control)
             PayoutPauseApi(payouts, stage.tron, stage.faucet.outbox, {address_of(AUTHOR): AUTHOR}).register(control)
             TreasuryApi(payouts, stage.tron, stage.faucet.outbox, signers).register(control)
 

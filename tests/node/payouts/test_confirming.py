@@ -19,13 +19,16 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
-from node.payouts.batches.batch import BatchFile, read_batch
+from node.payouts.batches.batch import Approval, BatchFile, read_batch
 from node.payouts.batches.batch_api import PayoutSetupApi
+from node.payouts.batches.kyc import kyc_hash
 from node.payouts.calls import REVIEW_BATCH, SEND_BATCH, SendBatchArguments, SendBatchResult
 from node.testbed.devnet import create_nodes
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
 from node.wallet.passphrases import unlock
+from node.wallet.rotation import rotate
+from pipeline.clock import wall_ms
 from tests.node.payouts.test_batch import BATCH, BOB
 from tests.node.payouts.test_recipients import Keyboard
 from tests.node.payouts.test_tron_account_api import ME, OTHER, PAYEE, SECRET, TRX, bank
@@ -71,18 +74,35 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
 
     home.network.write_bytes(revision.read_bytes())
     batch, people = write_batch(home, tmp_path), tmp_path / "people.csv"
-    people.write_text(f"{format_address(BOB)},REJECTED")
-    assert "is not approved (line 1 says 'REJECTED')" in (await run("payout", "attest", batch, "--approved", people))[1]
+    bob, attest = format_address(BOB), ("payout", "attest", batch, "--approved", people)
+    await run("payout", "attest", batch, "--template", people)
+    assert people.read_text() == f"account,reference,status\n{bob},,\n"
+    assert "is not approved (line 2 has no status)" in (await run(*attest))[1]
+    people.write_text(f"{bob},REJECTED")
+    with pytest.raises(UsageError, match="account,reference,status"):
+        await run(*attest)
+    people.write_text(f"{bob},passport 7")
+    code, said = await run(*attest, answer="n\n")
+    assert (code, f"{bob}  passport 7\n" in said) == (1, True)
     assert [payment.attestation for payment in read_batch(batch.read_bytes()).batch.payments] == [None] * 3
-    people.write_text(f"{format_address(BOB)},passport 7")
-    assert "Attested 1 payment in" in (await run("payout", "attest", batch, "--approved", people))[1]
+    assert "Attested 1 payment in" in (await run(*attest))[1]
+    (on_chain,) = [one.attestation.kyc for one in read_batch(batch.read_bytes()).batch.payments if one.attestation]
+    guessed = kyc_hash(network_of(home), BOB, "passport 7")
+    assert on_chain != guessed
+    rotate(home.vault, None, account=True)
+    for reference, given, code in (
+        ("passport 7", on_chain, 0),
+        ("passport 8", on_chain, 1),
+        ("passport 7", guessed, 0),
+    ):
+        assert (await run("payout", "check-kyc", bob, reference, given.hex()))[0] == code
 
     async def quote(request: Request[SendBatchArguments]) -> SendBatchResult:
         os.close(request.take_fd())
-        assert request.args.get("look"), "the batch was sent without a yes"
+        sent.extend([] if request.args.get("look") else [request.args])
         return {"month": 3, "transactions": [], "sun": 42 * TRX}
 
-    signers = [OTHER]
+    signers, sent = [OTHER], []
 
     async def review(request: Request[Any]) -> Any:
         os.close(request.take_fd())
@@ -101,6 +121,22 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         assert "One more signer is needed" in (await run("payout", "sign", batch, "--yes"))[1]
         assert [approval.signer for approval in read_batch(batch.read_bytes()).approvals] == signers[1:]
         code, said = await run("payout", "send", batch, answer="\n")
+
+        first = read_batch(batch.read_bytes())
+        rival = replace(first.batch, made=first.batch.made + 1)
+        signed_once = pack(BatchFile(first.network, rival, (Approval(OTHER, first.approvals[0].signatures),)))
+        for words, answer, sends in (
+            (["--yes"], None, 0),
+            ([], "y\nn\n", 0),
+            ([], "y\ny\n", 1),
+            (["--yes", "--send"], None, 2),
+        ):
+            batch.write_bytes(signed_once)
+            assert (
+                "signed another batch with some of these"
+                in (await run("payout", "sign", batch, *words, answer=answer))[1]
+            )
+            assert len(sent) == sends
         nursery.cancel_scope.cancel()
     assert code == 1
     for part in ("3 payments totalling 114 USDT", "burns up to 42 of", "Nothing was sent"):
@@ -111,7 +147,15 @@ def write_batch(home: Home, folder: Path) -> Path:
     payouts = current_payouts(joined_network(home))
     assert payouts is not None
     file = folder / "3.batch"
-    file.write_bytes(pack(BatchFile(network_of(home), replace(BATCH, routers=payouts.batch_tag), ())))
+    file.write_bytes(
+        pack(
+            BatchFile(
+                network_of(home),
+                replace(BATCH, made=(now := wall_ms()), expires=now + 3_600_000, routers=payouts.batch_tag),
+                (),
+            )
+        )
+    )
     return file
 
 

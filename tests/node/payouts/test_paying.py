@@ -64,8 +64,7 @@ async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: 
         # Another node, unaware of the first batch, sends a second one. The routers never pay the same ID twice.
         again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
         async with sending(stage.tron, MemoryStore(), stage.payouts, tmp_path / "same") as same:
-            with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
-                await same.send(again)
+            assert [one.paid_by for one in await same.send(again)] == ["another batch"] * 20
             results = await same.send(stage.signed(batch, *SIGNERS[:2]))
             assert {one.sent.state for one in results} == {OutcomeState.SOLID}
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other", checks=False) as other:

@@ -102,8 +102,9 @@ async def test_frozen_recipient_is_left_out_and_costs_no_fee(tmp_path: Path) -> 
             told.append(problem)
 
         results = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]), freeze_another)
-        assert [(one.sent.state, one.sent.fee) for one in results[2:4]] == [(OutcomeState.FAILED, 0)] * 2
-        assert results[4].sent.state is OutcomeState.SOLID
+        assert [(one.sent.state, one.sent.fee) for one in results[1:3]] == [(OutcomeState.FAILED, 0)] * 2
+        assert results[3].sent.state is OutcomeState.SOLID
+        assert await stage.has(stage.payouts.kyc_router) == 0, "a router with nobody to pay is not funded"
         assert told[-1].startswith("2 not paid: USDT has frozen")
         assert read_problems(tmp_path) == {0: told[-1]}
 

@@ -19,7 +19,7 @@ from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch_files import compliance_key
+from node.payouts.batches.kyc_files import compliance_key
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.books.income import ignore_progress
 from node.payouts.books.received import find_payments
@@ -154,7 +154,9 @@ async def signers_of(
             control = ControlServer(home.path, EventLog("error"))
             books.register(control)
             tracker = RouterKeyTracker(payouts, stage.tron)
-            SigningApi(payouts, None, None, signers, {address_of(key): key}, tracker).register(control)  # type: ignore[arg-type]
+            SigningApi(payouts, None, None, signers, {address_of(key): key}, NETWORK, bytes(32), tracker).register(
+                control
+            )  # type: ignore[arg-type]
             TreasuryOrderApi(payouts, planner, stage.tron, outbox, signers).register(control)
             nursery.start_soon(outbox.run)
             await nursery.start(control.serve)

@@ -185,12 +185,12 @@ def test_transactions_that_the_app_refuses_name_the_way_out() -> None:
 def test_ledger_attests_kyc_as_the_router_expects(tmp_path: Path) -> None:
     worker = next(payment for payment in BATCH.payments if payment.is_worker)
     with emulated(TronApp(custom_contracts=False)) as address, signer(home_at(address, tmp_path), "ledger") as key:
-        made = attest_payments(BatchFile(NETWORK, BATCH, ()), PAYOUTS, {worker.account: "passport 7"}, key, 7)
+        made = attest_payments(BatchFile(NETWORK, BATCH, ()), PAYOUTS, {worker.account: b"k" * 32}, key, 7)
     (word,) = [payment.attestation for payment in made.batch.payments if payment.account == worker.account]
     assert word is not None
     assert signer_of_digest(to_attest(NETWORK, PAYOUTS, BATCH, worker, word.kyc, 7), word.signature) == key.address
-    with pytest.raises(CheckFailedError, match="already attested in this batch, but line 1 says 'revoked'"):
-        check_not_withdrawn(made, read_kyc_list(f"{format_address(worker.account)},revoked", "list"))
+    with pytest.raises(CheckFailedError, match="already attested in this batch, but line 2 has the status 'revoked'"):
+        check_not_withdrawn(made, read_kyc_list(f"account,status\n{format_address(worker.account)},revoked", "list"))
 
 
 @pytest.mark.parametrize(

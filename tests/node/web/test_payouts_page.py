@@ -67,7 +67,7 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
         preparing = stage.preparing(LISTS)
         BatchApi(NETWORK, preparing, post, signers).register(control)
         passing = SimpleNamespace(submit=lambda file: store_batch(inbox, file))
-        SigningApi(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
+        SigningApi(payouts, preparing, passing, signers, {address_of(key): key}, NETWORK, bytes(32)).register(control)  # type: ignore[arg-type]
         TronAccountApi(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
         control.add("explain", empty_result)
         control.add("payroll", empty_result)
