@@ -12,7 +12,7 @@ import os
 import random
 import signal
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -31,7 +31,7 @@ from node.control.server import ControlServer, Request
 from node.daemon.features.local_features import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.standalone import StandaloneDaemon
-from node.exits import UNAVAILABLE
+from node.exits import UNAVAILABLE, CommandError
 from node.health.monitor import HealthMonitor
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -40,7 +40,7 @@ from node.log import EventLog
 from node.moving.switching import finish_move, settle_voting_keys
 from node.net.addresses import AddressBook
 from node.net.multiaddrs import encode_multiaddr
-from node.network_spec.calls import RELOAD_NETWORK
+from node.network_spec.calls import RELOAD_NETWORK, ReloadResult
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
@@ -201,6 +201,8 @@ class _RestartLoop:
                 nursery.start_soon(_extend_start_timeout, starting, daemon)
                 await nursery.start(daemon.run)
                 starting.cancel()
+                with suppress(CommandError):  # a daemon that is starting cannot be notified of a revision
+                    await self._renew_for_new_revision()
                 nursery.start_soon(self._renew_for_next_books, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
@@ -288,16 +290,20 @@ class _RestartLoop:
         self._log.warning("clock.set", ms=ms, next="restarting with the new time; recordings continue")
         running.cancel()
 
-    async def _reload_network(self, _request: Request[NoFields]) -> NoFields:
+    async def _reload_network(self, _request: Request[NoFields]) -> ReloadResult:
         if self._home.next_network.exists():
             await self._reloader.restart(may_fall_back=False)
-            return {}
+            return {"restarting": True}
+        await self._renew_for_new_revision()
+        return {"restarting": self._renewed.is_set()}
+
+    async def _renew_for_new_revision(self) -> None:
+        """Replace the daemon if the installed network file is newer than its own. Raises CommandError."""
         terms = await trio.to_thread.run_sync(joined_network, self._home)
         if terms is not None and self._terms is not None and newer(terms, self._terms):
             self._terms = terms
             self._log.info("network.reloaded", sequence=terms.sequence)
             self._renewed.set()
-        return {}
 
     def _on_up(self, daemon: "Daemon | StandaloneDaemon") -> None:
         self._reloader.on_up()

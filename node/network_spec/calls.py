@@ -184,10 +184,17 @@ CREATE_NETWORK: Final = DaemonCall(
     details="Refused if the node has a network. The daemon then restarts.",
 )
 
+
+class ReloadResult(TypedDict):
+    """The result of `reload_network`."""
+
+    restarting: NotRequired[Annotated[bool, "True until the daemon runs with the installed revision."]]
+
+
 RELOAD_NETWORK: Final = DaemonCall(
     "reload_network",
     NoFields,
-    NoFields,
+    ReloadResult,
     "Read the network file again.",
     details="The daemon's components restart within a few seconds. Its tor and running recordings continue.",
 )

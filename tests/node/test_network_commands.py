@@ -18,6 +18,7 @@ from node.network_spec.network_file import PayingTerms, seal_terms, write_file
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
 from node.transport_setup import onion_keys
+from node.tron.addresses import format_address
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault
 from tests.node.network_spec.test_network_file import PAYOUTS
@@ -93,6 +94,8 @@ def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: P
     named = PayingTerms(terms.genesis, 2, terms.issued, terms.bootstrap, PAYOUTS)
     paying.write_text(write_file(seal_terms(named, author), []))
     assert typed("b", "network", "update", paying)[0] == 0
+    shown = [typed("b", "network", "show", file)[1]["treasury"] for file in (first, paying)]
+    assert shown == [None, format_address(PAYOUTS.treasury)]
     assert typed("a", "network", "revise", paying, "--out", later)[0] == 0
     poor.write_text(write_file(seal_terms(replace(terms, sequence=4), author), []))
     code, _, error = typed("b", "network", "update", poor)

@@ -97,17 +97,17 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
             _, plain = load(folder / "file")
             first = PayingTerms(plain.genesis, 2, plain.issued, plain.bootstrap, old.payouts)
             (folder / "2").write_text(write_file(seal_terms(first, secrets.identity), []))
-            for home in (founder, member):
-                await trio.to_thread.run_sync(typed_here, home, "network", "update", f"{folder}/2")
+            await trio.to_thread.run_sync(typed_here, member, "network", "update", f"{folder}/2")
 
             Home(founder).write_settings({"tron_nodes": old.box.url})
             async with homes.daemon(0):
                 await homes.until(0, bool)
+                assert "names no treasury" in (await typed(founder, "payroll", "show", expected=UNAVAILABLE))["error"]
+                await typed(founder, "network", "update", f"{folder}/2")
+                assert len((await typed(founder, "treasury", "routers"))["routers"]) == 2, "the node has restarted"
                 migrate = ("payout", "migrate", "--compliance", own, "--out", f"{folder}/3")
                 assert "--yes" in (await typed(founder, *migrate, expected=USAGE))["error"]
                 made = await typed(founder, *migrate, "--yes")
-                await homes.until(0, lambda _reply: (founder / "log").read_text().count("node.up") > 1)
-                await homes.until(0, bool)
                 migrated = stages_of(load(folder / "3")[1])[-1].payouts
                 assert (made["router"], migrated.former_routers) == (migrated.router.hex(), old.payouts.all_routers)
                 assert (await settings_of(old.tron, migrated.kyc_router))[:2] == (secrets.address, secrets.address)
@@ -120,7 +120,9 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 assert [router["version"] for router in listed] == [1, 1, 2, 2]
                 move = ("treasury", "move", "other", "1", "--to", own, "--out", f"{folder}/order")
                 assert "former routers are not paused" in (await typed(founder, *move, expected=UNAVAILABLE))["error"]
-                await typed(founder, "payout", "upgrade", "--reference-fee", "4", "--yes", "--out", f"{folder}/4")
+                upgrade = ("payout", "upgrade", "--reference-fee", "4", "--yes", "--out")
+                await typed(founder, *upgrade, f"{folder}/4")
+                assert "already" in (await typed(founder, *upgrade, f"{folder}/5", expected=NO))["error"]
 
             Home(founder).write_settings({"tron_nodes": new.box.url})
             async with homes.daemon(0):

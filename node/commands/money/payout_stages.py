@@ -8,12 +8,12 @@ from typing import Final, cast
 from node import value_parsers
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, describe_cost, explain_interruption
+from node.commands.following import follow_revision
 from node.commands.options import CommandParser, logged
 from node.console import Console, format_time, shell_word
-from node.control.client import NoDaemonError, ask
-from node.exits import DONE, NO, CommandError
+from node.control.client import ask
+from node.exits import DONE, NO
 from node.home.data_directory import Home
-from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, stages_of
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
@@ -44,7 +44,8 @@ def add_stage(args: argparse.Namespace, home: Home, console: Console) -> int:
     with explain_interruption("repeat the command with the same options to continue"):
         terms = authoring.add_stage(home, understood, out, progress.show)
     progress.end()
-    _say_stages(terms, len(stages_of(terms)) - 1, console)
+    announce_stages(terms, len(stages_of(terms)) - 1, console)
+    follow_revision(home, console)
     when = "Now" if args.change == MIGRATE else f"Before {format_time(review['begins'])}"
     console.say(f"Wrote {out}. {when}, every member must update Lucid and run this, the three signers first:")
     console.say(f"  lucid-node network update {shell_word(out)}")
@@ -89,27 +90,13 @@ def _describe(review: StageReview) -> Iterator[str]:
     yield "The change cannot be undone, and earlier releases of Lucid cannot read the new network file."
 
 
-def _say_stages(terms: NetworkTerms, first: int, console: Console) -> None:
+def announce_stages(terms: NetworkTerms, known: int, console: Console) -> None:
+    """Print what the payout stages after the first `known` ones change."""
+    first = max(1, known)
     for line in describe_stages(terms, first):
         console.say(f"Payouts: {line}.")
     for line in advise_on_nodes(terms, first):
         console.say(line)
-
-
-def announce_stages(home: Home, held: NetworkTerms, terms: NetworkTerms, console: Console) -> None:
-    """If an installed revision adds payout stages, print them and make a running daemon follow them."""
-    if stages_of(terms) and not stages_of(held):
-        console.say("This revision adds payouts. If the node is running, restart it to use them.")
-    known = max(1, len(stages_of(held)))
-    if len(stages_of(terms)) <= known:
-        return
-    _say_stages(terms, known, console)
-    try:
-        ask(home.path, RELOAD_NETWORK)
-    except NoDaemonError:
-        pass  # it reads the file when it starts
-    except CommandError:
-        console.warn("the running node could not load the new network file: restart it before it signs any payout")
 
 
 def add_commands(parser: CommandParser) -> None:

@@ -12,6 +12,7 @@ from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule
 from consensus.records import pack
 from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
+from node.commands.following import follow_revision
 from node.commands.money.payout_stages import announce_stages
 from node.commands.operation import upgrade, voters
 from node.commands.options import CommandParser, logged, not_logged
@@ -32,7 +33,7 @@ from node.joining.enrolment import (
 )
 from node.joining.revisions import install_revision, next_revision, write_revision
 from node.network_spec.description import describe_network
-from node.network_spec.membership import joined_network, load
+from node.network_spec.membership import current_payouts, joined_network, load
 from node.network_spec.network_file import (
     TIMINGS,
     Carrier,
@@ -41,8 +42,10 @@ from node.network_spec.network_file import (
     Timing,
     newer,
     qr_text,
+    stages_of,
 )
 from node.network_spec.stage_revisions import ledger_spans
+from node.tron.addresses import format_address
 from node.wallet.passphrases import public_node_id, unlock
 from pipeline.proofs.manifest import Signed
 
@@ -233,8 +236,9 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         amended = f", with the voters' amendment {terms.amendment.sequence}" if terms.amendment else ""
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}{amended}.")
-        upgrade.announce_adoption(home, held, terms, console)
-        announce_stages(home, held, terms, console)
+        upgrade.announce_adoption(held, terms, console)
+        announce_stages(terms, len(stages_of(held)), console)
+    follow_revision(home, console)
     _show(installed, console, {})
     if newer(revision.terms, terms):
         console.warn(f"the amendment in {args.file} was left out: its signers are not a quorum of the current voters")
@@ -250,6 +254,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
     genesis = terms.genesis
     timing = {field.name: getattr(genesis.timing, field.name) for field in fields(Timing)}
     bootstrap = [{"node": one.node, "addresses": list(one.addresses)} for one in terms.bootstrap_nodes]
+    payouts = current_payouts(terms)
     result = {
         "network": terms.network,
         "name": genesis.name,
@@ -267,6 +272,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
         "rules_3_era": terms.rules_3_era,
         "amended_by": terms.signers,
         "ledgers": ledger_spans(terms),
+        "treasury": None if payouts is None else format_address(payouts.treasury),
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }

@@ -7,14 +7,13 @@ from consensus.ids import NodeId
 from consensus.params import RULES_2, RULES_3
 from node import value_parsers
 from node.commands.confirming import add_yes
+from node.commands.following import follow_revision
 from node.commands.options import CommandParser, logged
 from node.console import Console, format_time, shell_word
-from node.control.client import NoDaemonError, ask
-from node.exits import DONE, NO, CommandError, UsageError
+from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.joining.upgrading import UpgradePlan, UpgradeRequest, apply_upgrade, plan_signature, plan_upgrade
-from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.network_file import BootstrapNode, NetworkTerms
 from node.network_spec.timeline import era_start
 from node.wallet.passphrases import unlock
@@ -39,7 +38,8 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         console.say(f"Wrote {out}. Every member must update Lucid and run this{deadline}:")
         console.say(f"  lucid-node network update {shell_word(out)}")
-        announce_adoption(home, plan.held, terms, console)
+        announce_adoption(plan.held, terms, console)
+        follow_revision(home, console)
         if deadline:
             console.say(f"Keep this node running until `lucid-node status` shows rules {terms.newest_rules}.")
     console.result(
@@ -96,18 +96,11 @@ def parse_bootstrap(texts: Sequence[str], default: NodeId | None) -> tuple[Boots
     return tuple(BootstrapNode(node, addresses) for node, addresses in nodes.items())
 
 
-def announce_adoption(home: Home, held: NetworkTerms, terms: NetworkTerms, console: Console) -> None:
-    """If an installed revision sets a new date for the rules, print it and make a running daemon follow it."""
-    if terms.adoption is None or terms.adoptions == held.adoptions:
-        return
-    rules, era = terms.adoption
-    console.say(f"This node follows rules {rules} from {format_time(era_start(terms, era))}.")
-    try:
-        ask(home.path, RELOAD_NETWORK)
-    except NoDaemonError:
-        pass  # it reads the file when it starts
-    except CommandError:
-        console.warn("the running node could not load the new network file: restart it now, or it keeps its rules")
+def announce_adoption(held: NetworkTerms, terms: NetworkTerms, console: Console) -> None:
+    """If an installed revision sets a new date for the rules, print it."""
+    if terms.adoption is not None and terms.adoptions != held.adoptions:
+        rules, era = terms.adoption
+        console.say(f"This node follows rules {rules} from {format_time(era_start(terms, era))}.")
 
 
 def define_upgrade(parser: CommandParser) -> None:
