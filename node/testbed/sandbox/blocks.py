@@ -329,6 +329,13 @@ class Sandbox:
     def _factor(self, contract: str, factor: int) -> None:
         self._changed_world().factors[bytes.fromhex(contract)] = factor
 
+    def set_speed(self, steps_per_ms: int) -> None:
+        """Set the speed of the block producer, which decides whether a call exceeds the CPU limit."""
+        self._do("speed", steps_per_ms)
+
+    def _speed(self, steps_per_ms: int) -> None:
+        self._changed_world().steps_per_ms = steps_per_ms
+
     def set_parameter(self, name: str, value: int) -> None:
         """Change a chain parameter, as TRON's committee can. Raises ValueError."""
         if name not in self.world.parameters:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Address
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.blocks import Sandbox, SandboxBlock
-from node.testbed.sandbox.ledger import SandboxWorld, TransactionRefusedError
+from node.testbed.sandbox.ledger import SandboxWorld, TransactionRefusedError, failure_message
 
 KEY_HEADER: Final = b"tron-pro-api-key"
 SNAPSHOT_BLOCKS: Final = 1 << 16
@@ -47,6 +47,7 @@ VIEW_ENERGY: Final = 100_000_000
 _REMEMBERED_MS: Final = 3_600_000
 _EXCEPTIONS: Final = {
     "OUT_OF_ENERGY": "OutOfEnergyException",
+    "OUT_OF_TIME": "OutOfTimeException",
     "ILLEGAL_OPERATION": "IllegalOperationException",
     "TRANSFER_FAILED": "TransferException",
 }
@@ -67,6 +68,8 @@ class FrontSettings(NamedTuple):
     """java-tron's `node.rpc.trxCacheEnable`: for an hour, a transaction is a duplicate even if it was refused."""
     constant_calls: bool = True
     """java-tron's `vm.supportConstant`."""
+    steps_per_ms: int = tvm.STEPS_PER_MS
+    """The speed of its simulations, which have the same CPU limit as transactions."""
     jsonrpc: bool = True
     """java-tron's `node.jsonrpc.httpFullNodeEnable`."""
     log_blocks: int = 5_000
@@ -200,11 +203,12 @@ class Front:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "this node does not support constant")
         evm = world.evm(self.sandbox.moment())
         evm.factors = world.factors
+        steps = world.step_limit(self.settings.steps_per_ms)
         if to is None:
-            ran = tvm.run(evm, owner, bytes(20), b"", value, VIEW_ENERGY, data)
+            ran = tvm.run(evm, owner, bytes(20), b"", value, VIEW_ENERGY, data, steps=steps)
         else:
-            ran = tvm.run(evm, owner, to, data, value, VIEW_ENERGY)
+            ran = tvm.run(evm, owner, to, data, value, VIEW_ENERGY, steps=steps)
         if ran.result not in {"SUCCESS", "REVERT"}:
             exception = f"class org.tron.core.vm.program.Program${_EXCEPTIONS[ran.result]}"
-            raise TransactionRefusedError("OTHER_ERROR", f"{exception} : {ran.result}")
+            raise TransactionRefusedError("OTHER_ERROR", f"{exception} : {failure_message(ran)}")
         return ran

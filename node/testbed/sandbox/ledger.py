@@ -87,6 +87,8 @@ class SandboxWorld:
         self.loans: dict[tuple[bytes, bytes, int], int] = {}
         self.staked: tuple[int, ...] = _OTHERS_STAKED
         self.parameters = PARAMETERS
+        self.steps_per_ms = tvm.STEPS_PER_MS
+        """The speed of the block producer."""
         evm = self.evm(BlockMoment(0, ms, 0, faucet))
         evm.set_balance(faucet, 10**10 * TRX)
         self.commit(evm)
@@ -94,6 +96,10 @@ class SandboxWorld:
     def evm(self, at: BlockMoment) -> Any:
         """Return the EVM state (balances, code and storage), for reading or modifying."""
         return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, self.parameters["getEnergyFee"])
+
+    def step_limit(self, steps_per_ms: int) -> int:
+        """Return the steps that a node of this speed makes within TRON's CPU limit."""
+        return self.parameters["getMaxCpuTimeOfOneTx"] * steps_per_ms
 
     def commit(self, evm: Any) -> None:
         """Commit the changes made to an EVM state."""
@@ -457,7 +463,8 @@ class _Execution:
         staked = self.world.left(self._owner, ENERGY, self._at.ms)
         limit = min(staked + (self._evm.get_balance(self._owner) - value) // price, fee_limit // price)
         self._evm.factors = self.world.factors
-        ran = tvm.run(self._evm, self._owner, to, data, value, limit, code)
+        steps = self.world.step_limit(self.world.steps_per_ms)
+        ran = tvm.run(self._evm, self._owner, to, data, value, limit, code, steps=steps)
         from_stake = min(ran.energy, staked)
         self._use(ENERGY, from_stake)
         self._pay((ran.energy - from_stake) * price)
@@ -471,7 +478,7 @@ class _Execution:
         self._receipt.update(without_zeros(receipt))
         self.info |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
         if ran.result != "SUCCESS":
-            self.info |= {"result": "FAILED", "resMessage": _failure(ran).encode().hex()}
+            self.info |= {"result": "FAILED", "resMessage": failure_message(ran).encode().hex()}
         elif ran.logs:
             self.info["log"] = log_json(ran)
         return ran.result == "SUCCESS"
@@ -493,7 +500,10 @@ class _Execution:
             self.world.accounts[address] = SandboxAccount(self._at.ms, is_contract=True)
 
 
-def _failure(ran: tvm.CodeRun) -> str:
+def failure_message(ran: tvm.CodeRun) -> str:
+    """Return the message for a run that failed. java-tron's names the instruction at which the time ran out."""
+    if ran.result == "OUT_OF_TIME":
+        return "CPU timeout for 'JUMP' operation executing"
     return "REVERT opcode executed" if ran.result == "REVERT" else f"{ran.result}: energy {ran.energy}"
 
 

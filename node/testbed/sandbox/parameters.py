@@ -1,7 +1,7 @@
 """TRON's chain parameters, as `getchainparameters` lists them.
 
 Source of the names and their order: java-tron 4.8.0, Wallet.getChainParameters. The fees and limits that the sandbox
-charges are the mainnet's of November 2026. The other values are typical ones, and have no effect here.
+applies are the mainnet's of November 2026. The other values are typical ones, and have no effect here.
 """
 
 from collections.abc import Mapping

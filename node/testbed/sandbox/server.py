@@ -40,7 +40,7 @@ _NO_SERVLET: Final = (
     "<html><head><title>Error 405 HTTP method POST is not supported by this URL</title></head>"
     "<body><h2>HTTP ERROR 405</h2></body></html>"
 )
-_CONTROLS: Final = "mine, skip, fork, warp, hold, factor, parameter, fault, calm, head, front, change or counts"
+_CONTROLS: Final = "mine, skip, fork, warp, hold, factor, speed, parameter, fault, calm, head, front, change or counts"
 _REQUEST_ERRORS: Final = (
     ValueError,
     TypeError,
@@ -283,6 +283,8 @@ class SandboxServer:
                 self._sandbox.is_held = bool(asked["on"])
             case "factor":
                 self._sandbox.set_factor(parse(asked["contract"]), int(asked["factor"]))
+            case "speed":
+                self._sandbox.set_speed(int(asked["steps_per_ms"]))
             case "fault":
                 self._faults.add(asked)
             case "calm":

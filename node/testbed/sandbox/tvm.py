@@ -1,13 +1,15 @@
 """The TRON virtual machine: py-evm with TRON's energy costs.
 
 Omitted, because payouts do not need them: contracts that create contracts or exceed 24 KB, CALLCODE, ISCONTRACT, TRC-10
-tokens, staking from a contract, the limit of 80 ms per transaction, and all precompiles except ecrecover, SHA-256 and
-identity.
+tokens, staking from a contract, and all precompiles except ecrecover, SHA-256 and identity.
 
 Energy is close to Ethereum's first gas table, with no base cost per transaction, no cold accesses and no refunds. A
 heavily used contract has a factor that multiplies the cost of everything in its call frames.
 
-Source: java-tron, EnergyCost and VM.
+TRON ends a run after `getMaxCpuTimeOfOneTx` ms. No caller can catch that, and the run uses up all the energy that it
+was allowed. Time is counted here in steps, about one per instruction, so that a run has the same result on any machine.
+
+Source: java-tron, EnergyCost and VM; for the CPU limit, VMActuator.execute and Program.checkCPUTimeLimit.
 """
 
 from collections.abc import Mapping
@@ -40,6 +42,8 @@ STORE = 5_000
 FACTOR_UNIT: Final = 10_000
 """The surcharge factor at which a contract's energy cost doubles."""
 MEMORY_BYTES_MAX: Final = 3 << 20
+STEPS_PER_MS: Final = 10_000
+"""The default speed of a node. It is an assumption: real nodes differ, and are slower when they wait for their disk."""
 
 
 class CodeRun(NamedTuple):
@@ -52,6 +56,10 @@ class CodeRun(NamedTuple):
     """The part of `energy` that is a surcharge for heavily used contracts."""
     output: bytes
     logs: tuple[tuple[bytes, tuple[int, ...], bytes], ...]
+
+
+class _OutOfTimeError(Exception):
+    """The run has no steps left. It is not one of py-evm's errors, which would end only the innermost call."""
 
 
 class _Priced:
@@ -121,6 +129,10 @@ class _Computation(CancunComputation):
     _precompiles = {address: does for address, does in FRONTIER_PRECOMPILES.items() if address[-1] != 3}  # noqa: RUF012
 
     def consume_gas(self, amount: int, reason: str) -> None:
+        state: Any = self.state
+        state.steps_left -= 1
+        if state.steps_left < 0:
+            raise _OutOfTimeError
         self._gas_meter.consume_gas(amount + self._penalty(amount) if self._factor else amount, reason)
 
     @cached_property
@@ -154,6 +166,7 @@ class _State(CancunState):
     computation_class = _Computation  # type: ignore[mutable-override]
     factors: Mapping[bytes, int] = {}
     penalty = 0
+    steps_left = 0
 
 
 def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, chain: int, price: int) -> Any:
@@ -174,11 +187,13 @@ def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, ch
 
 
 def run(
-    state: Any, sender: bytes, to: bytes, data: bytes, value: int, energy: int, code: bytes | None = None
+    state: Any, sender: bytes, to: bytes, data: bytes, value: int, energy: int, code: bytes | None = None, *, steps: int
 ) -> CodeRun:
-    """Call the contract at address `to`, or deploy `code` there, using at most `energy`."""
+    """Call the contract at address `to`, or deploy `code` there, using at most `energy` and `steps`."""
     context = CancunTransactionContext(gas_price=0, origin=sender)  # type: ignore[arg-type]
     state.penalty = 0
+    state.steps_left = steps
+    before = state.snapshot()
     try:
         if code is None:
             message = Message(energy, to, sender, value, data, state.get_code(to))  # type: ignore[arg-type]
@@ -187,6 +202,9 @@ def run(
             made = {"create_address": to}
             message = Message(energy, CREATE_CONTRACT_ADDRESS, sender, value, b"", code, **made)  # type: ignore[arg-type]
             done = _Computation.apply_create_message(state, message, context)
+    except _OutOfTimeError:
+        state.revert(before)
+        return CodeRun("OUT_OF_TIME", energy, 0, b"", ())
     except InsufficientFunds:
         return CodeRun("TRANSFER_FAILED", 0, 0, b"", ())
     if not done.is_error:

@@ -196,3 +196,20 @@ def test_contract_info_has_the_energy_factor(stage: Stage) -> None:
     stage.box.set_factor(address, 34_000)
     assert stage.wallet.getcontractinfo(asked)["contract_state"]["energy_factor"] == 34_000
     assert stage.wallet.getcontractinfo({"value": PEOPLE[0].hex()}) == {}
+
+
+def test_call_beyond_the_cpu_limit_changes_nothing_and_burns_its_fee_limit(stage: Stage) -> None:
+    stage.fund(PEOPLE[0])
+    address = _deployed(stage, 0, STORES)
+    call = ContractCall(PEOPLE[0], address, _words(7, 1))
+    stage.box.set_parameter("getMaxCpuTimeOfOneTx", 1)
+    stage.box.set_speed(8)  # enough for the SSTORE, but not for the event
+    late = stage.done(call, KEYS[0], fee_limit=30 * TRX)
+    assert (late["result"], late["receipt"]["result"]) == ("FAILED", "OUT_OF_TIME")
+    assert late["receipt"]["energy_fee"] == 30 * TRX
+    stage.box.set_speed(100)
+    assert stage.done(call, KEYS[0], fee_limit=30 * TRX)["receipt"]["energy_usage_total"] > 20_000, "the slot was empty"
+
+    stage.box.close()
+    stage.box = Sandbox(stage.path, lambda: stage.ms, 2)
+    assert late in [receipt for block in stage.box.blocks for receipt in block.receipts]
