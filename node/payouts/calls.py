@@ -216,6 +216,7 @@ TronOrderResult = TypedDict(
         "alone": NotRequired[Annotated[bool, "Whether only one TRON node is configured."]],
         "energy_a_trx": NotRequired[Annotated[float, "Only with `look`, like the fields below."]],
         "energy_price": NotRequired[int],
+        "worst_sun": NotRequired[Annotated[int, "The fee if a contract call exceeds TRON's CPU limit."]],
         "waiting": NotRequired[Annotated[list[Hex], "Pending transactions."]],
         "unfreeze_days": NotRequired[int],
         "contract": NotRequired[Annotated[bool, "Whether the recipient is a contract."]],

@@ -36,7 +36,7 @@ from node.payouts.transaction_review import transaction_problem_on_tron
 from node.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.fees import TronFee, fee_of, limit_of
+from node.tron.fees import TronFee, fee_of, limit_of, out_of_time
 from node.tron.outbox import AlreadySentError, TronOutbox
 from node.tron.reader import read_balance
 from node.tron.responses import BlockAt, OutcomeState, Prices, TronAccount
@@ -228,6 +228,7 @@ class TronAccountApi:
                 **result,
                 "energy_a_trx": has.energy_a_trx,
                 "energy_price": prices.energy,
+                "worst_sun": out_of_time(fee, read(raw).fee_limit, has, prices).sun,
                 "waiting": _waiting(outbox),
                 "unfreeze_days": prices.unfreeze_days,
                 "contract": whom is not None and bool(await code_at(tron, whom, self._me)),

@@ -61,3 +61,12 @@ def total_of(fees: Sequence[TronFee], account: TronAccount, prices: Prices, rese
     covered = (account.bandwidth // sizes[-1] + account.free_bandwidth // sizes[-1]) if sizes else 0
     saved = min(energy, account.energy) * prices.energy + sum(sizes[:covered]) * prices.byte
     return sum(fee.full for fee in fees) + reserve * prices.energy - saved
+
+
+def out_of_time(fee: TronFee, limit: int, account: TronAccount, prices: Prices) -> TronFee:
+    """Return a contract call's fee if it exceeds TRON's CPU limit, which uses up the whole fee limit of `limit` sun."""
+    energy = max(fee.energy, limit // prices.energy)
+    bought = max(0, energy - account.energy) - max(0, fee.energy - account.energy)
+    return TronFee(
+        energy, fee.bytes, fee.sun + bought * prices.energy, fee.full + (energy - fee.energy) * prices.energy
+    )

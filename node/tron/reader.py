@@ -17,10 +17,10 @@ from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.responses import SimulationResult
+from node.tron.responses import OutOfTimeError, SimulationResult
 
 READS_PER_REQUEST: Final = 50
-"""A node ends a simulation after 80 ms, and each read may have to wait for its disk."""
+"""A node ends a simulation after 80 ms, and each read may have to wait for its disk. The number is then halved."""
 AT_ONCE: Final = 8
 """The number of concurrent requests. One at a time would be slow over Tor."""
 BALANCE_OF: Final = "balanceOf(address)"
@@ -49,20 +49,34 @@ class ContractRead(NamedTuple):
 
 async def read_numbers(tron: TronSimulator, reads: Sequence[ContractRead], caller: Address) -> list[int]:
     """Return the first word of each call's result. Raises UnavailableError, also if a call fails."""
+    size = READS_PER_REQUEST
 
     async def read_some(first: int) -> list[int]:
+        nonlocal size
         some = reads[first : first + READS_PER_REQUEST]
-        packed = [read.contract + routers.selector(read.function) + read.argument.rjust(32, b"\0") for read in some]
-        output = await tron.view(None, routers.multi_reader(b"".join(packed)), caller)
-        if output.refusal is not None or len(output.output) != len(some) * _RESULT_BYTES:
-            raise UnavailableError(
-                f"the TRON nodes do not simulate deployments ({output.refusal or 'the result has the wrong size'}): "
-                "choose other nodes in tron.nodes"
-            )
-        results = [output.output[at : at + _RESULT_BYTES] for at in range(0, len(output.output), _RESULT_BYTES)]
-        return list(map(_number, some, results))
+        numbers = list[int]()
+        while part := some[len(numbers) :][:size]:
+            try:
+                numbers += await _read_at_once(tron, part, caller)
+            except OutOfTimeError:
+                if len(part) == 1:
+                    raise
+                size = min(size, len(part) // 2)
+        return numbers
 
     return [word for some in await ask_each(read_some, range(0, len(reads), READS_PER_REQUEST)) for word in some]
+
+
+async def _read_at_once(tron: TronSimulator, reads: Sequence[ContractRead], caller: Address) -> list[int]:
+    packed = [read.contract + routers.selector(read.function) + read.argument.rjust(32, b"\0") for read in reads]
+    output = await tron.view(None, routers.multi_reader(b"".join(packed)), caller)
+    if output.refusal is not None or len(output.output) != len(reads) * _RESULT_BYTES:
+        raise UnavailableError(
+            f"the TRON nodes do not simulate deployments ({output.refusal or 'the result has the wrong size'}): "
+            "choose other nodes in tron.nodes"
+        )
+    results = [output.output[at : at + _RESULT_BYTES] for at in range(0, len(output.output), _RESULT_BYTES)]
+    return list(map(_number, reads, results))
 
 
 async def read_balance(tron: TronSimulator, token: Address, account: Address) -> int:

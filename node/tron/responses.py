@@ -12,17 +12,27 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, Millis
+from node.exits import UnavailableError
 from node.tron.addresses import PREFIX
 from node.tron.transactions import BlockRef, Staked, TronPermission
 
 _MOST: Final = 1 << 63
 _ERROR: Final = bytes.fromhex("08c379a0")
 """The selector that precedes the message of `revert("message")`."""
-_FAILED_SOMEHOW: Final = "the call reverted or ran out of energy; a lite node does not say which"
+_FAILED_SOMEHOW: Final = "the call reverted or ran out of energy or time; a lite node does not say which"
+_OUT_OF_TIME: Final = (
+    "OUT_OF_TIME: the call exceeded TRON's CPU limit in its block, so it changed nothing and used up its whole fee "
+    "limit; a new transaction will probably succeed"
+)
+"""Replaces the nodes' own messages, which differ: each names the instruction at which its own time ran out."""
 
 
 class BadTronResponseError(LucidError):
     """A TRON node's response does not have the expected structure."""
+
+
+class OutOfTimeError(UnavailableError):
+    """A simulation exceeded TRON's CPU limit. That says nothing about the contract's answer."""
 
 
 class BlockAt(NamedTuple):
@@ -157,7 +167,11 @@ class BlockTransaction(NamedTuple):
             return Outcome(OutcomeState.WAITING, reason="a TRON node does not report its result: use another node")
         if self.result in {"", "SUCCESS", "DEFAULT"}:
             return Outcome(OutcomeState.SOLID, block, is_partial=True)
-        return Outcome(OutcomeState.FAILED, block, reason=self.result, is_partial=True)
+        return Outcome(OutcomeState.FAILED, block, reason=_explain_failure(self.result), is_partial=True)
+
+
+def _explain_failure(result: str, message: str = "") -> str:
+    return _OUT_OF_TIME if result == "OUT_OF_TIME" else f"{result}: {message}".rstrip(": ")
 
 
 def as_object(response: Any) -> dict[str, Any]:
@@ -312,12 +326,12 @@ def prices_in(response: Any) -> Prices:
 def view_in(response: Any) -> SimulationResult:
     """Parse the response of `triggerconstantcontract`. The energy includes the surcharge for a busy contract."""
     result = part(response, "result")
-    if not result.get("result"):
-        raise BadTronResponseError(
-            f"the call was not simulated: {decode_message(result.get('message')) or result.get('code')}"
-        )
-    output = b"".join(map(octets, rows(response, "constant_result")[:1]))
     message = decode_message(result.get("message"))
+    if "CPU timeout" in message:  # java-tron 4.8.0, Program.Exception.notEnoughTime
+        raise OutOfTimeError(message)
+    if not result.get("result"):
+        raise BadTronResponseError(f"the call was not simulated: {message or result.get('code')}")
+    output = b"".join(map(octets, rows(response, "constant_result")[:1]))
     refusal = (reason_in(output) or message or "the call reverted") if message else None
     return SimulationResult(output, number(response, "energy_used"), refusal)
 
@@ -336,7 +350,7 @@ def outcome_in(response: Any, name: Digest) -> Outcome:
         for index, row in enumerate(map(as_object, rows(response, "log")))
     ]
     reason = (
-        "" if is_done else f"{result}: {reason_in(output) or decode_message(response.get('resMessage'))}".rstrip(": ")
+        "" if is_done else _explain_failure(result, reason_in(output) or decode_message(response.get("resMessage")))
     )
     state = OutcomeState.SOLID if is_done else OutcomeState.FAILED
     return Outcome(

@@ -30,6 +30,7 @@ with permanent_imports():
     from node.tron.nodes.client import open_node
     from node.tron.nodes.quorum import BroadcastRefusedError, TronNodes
     from node.tron.nodes.scan_progress import ScanProgress
+    from node.tron.responses import OutOfTimeError, SimulationResult
     from node.tron.transactions import SignedTransaction
     from node.tron.worker_client import DIRECTLY, REFUSED
 
@@ -38,6 +39,14 @@ Verb = Callable[..., Awaitable[Any]]
 
 def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
     """Return the request handlers by name. Their arguments are plain values."""
+
+    async def view(contract: bytes | None, data: bytes, caller: bytes, value: int) -> SimulationResult | str:
+        """Return a simulation's result, or the message if it ran out of time. No `VerbFault` tells that apart."""
+        try:
+            return await nodes.view(Address(contract) if contract else None, data, Address(caller), value)
+        except OutOfTimeError as error:
+            return str(error)
+
     return {
         "check": nodes.check,
         "head": nodes.head,
@@ -45,9 +54,7 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
         "block": nodes.block,
         "prices": nodes.prices,
         "account": lambda address: nodes.account(Address(address)),
-        "view": lambda contract, data, caller, value: nodes.view(
-            Address(contract) if contract else None, data, Address(caller), value
-        ),
+        "view": view,
         "solid_views": lambda contract, data, caller: nodes.solid_views(Address(contract), data, Address(caller)),
         "logs": lambda contract, topics, since, until: nodes.logs(
             Address(contract), topics, Millis(since), Millis(until)

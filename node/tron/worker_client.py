@@ -28,6 +28,7 @@ from node.tron.responses import (
     BlockAt,
     Outcome,
     OutcomeState,
+    OutOfTimeError,
     Prices,
     SimulationResult,
     SolidView,
@@ -153,8 +154,14 @@ class Tron(WorkerClient):
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
-        """Simulate a contract call without sending a transaction, or a deployment if `contract` is None."""
-        return SimulationResult(*await self._ask("view", contract, data, caller, value))
+        """Simulate a contract call without sending a transaction, or a deployment if `contract` is None.
+
+        Raises OutOfTimeError if a node needs longer than TRON allows.
+        """
+        reply = await self._ask("view", contract, data, caller, value)
+        if isinstance(reply, str):
+            raise OutOfTimeError(reply)
+        return SimulationResult(*reply)
 
     async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
         """Simulate a call on the final state of each compared node. The results are not compared."""

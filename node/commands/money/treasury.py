@@ -190,9 +190,10 @@ def _print_review(review: OrderReview, console: Console) -> None:
     for warning in review["warnings"]:
         console.say(f"Warning: {warning}.")
     console.say(
-        f"It burns up to {format_amount(review['sun'])} of the treasury's TRX, "
-        f"and must be sent by {format_time(review['expires'])}."
+        f"It burns up to {format_amount(review['sun'])} of the treasury's TRX if it succeeds, "
+        f"and up to {format_amount(review['worst_sun'])} if a call exceeds TRON's CPU limit."
     )
+    console.say(f"It must be sent by {format_time(review['expires'])}.")
 
 
 def add_commands(parser: CommandParser) -> None:

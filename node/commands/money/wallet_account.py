@@ -251,6 +251,8 @@ def _cost(quote: TronOrderResult) -> Iterator[str]:
         f"This costs {format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} "
         f"bytes{covered}."
     )
+    if (worst := quote.get("worst_sun", 0)) > quote["sun"]:
+        yield f"If the call exceeds TRON's CPU limit, it fails and costs up to {format_amount(worst)} TRX."
     if quote["alone"]:
         yield SINGLE_NODE_WARNING
 

@@ -24,7 +24,7 @@ from node.payouts.batches.chain_state import PAID, RouterState, TokenHolder
 from node.payouts.payrolls.payroll import payment_id
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.fees import TronFee, fee_of, total_of
+from node.tron.fees import TronFee, fee_of, out_of_time, total_of
 from node.tron.reader import BALANCE_OF, ContractRead, read_numbers
 from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import BlockRef, ContractCall, draft
@@ -75,8 +75,9 @@ class BatchCosts:
     """The energy of a router's questions to the token."""
 
     def mean_sun(self, payments: Sequence[PayrollPayment]) -> int:
-        """Return the mean fee of some payments in sun, as if the treasury had no staked resources."""
-        return -(-sum(fee.full for fee in self._payment_fees(payments, {})) // len(payments))
+        """Return the mean sun that some payments burn, after the resources that the treasury has staked or borrowed."""
+        staked = self.treasury._replace(free_bandwidth=0)  # funding the routers uses the free allowance
+        return -(-total_of([*self._payment_fees(payments, {})], staked, self.prices, reserve=0) // len(payments))
 
     def needed_limit(self, payments: Sequence[PayrollPayment]) -> int:
         """Return the lowest fee limit, in sun, with which each of the payments succeeds now."""
@@ -90,11 +91,14 @@ class BatchCosts:
 
     def burned(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> int:
         """Return the sun that the treasury must hold to fund the given routers and make the payments."""
-        data = routers.call(_TRANSFER, _NOBODY, 1)
-        fees = [self._fee(data, self.to_old if self.holders[router].balance else self.to_new) for router in funded]
-        fees += self._payment_fees(payments, self.one_off)
+        fees = self._fees(funded, payments)
         reserve = max((with_reserve(fee.energy) - fee.energy for fee in fees), default=0)
         return total_of(fees, self.treasury, self.prices, reserve)
+
+    def worst_case(self, funded: Sequence[Address], payments: Sequence[PayrollPayment], fee_limit: int) -> int:
+        """Return the sun that is burned if every call exceeds TRON's CPU limit, and so uses up the fee limit."""
+        fees = [out_of_time(fee, fee_limit, self.treasury, self.prices) for fee in self._fees(funded, payments)]
+        return total_of(fees, self.treasury, self.prices, reserve=0)
 
     def check_affordable(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> int:
         """Return the sun that is burned. Raises UnavailableError if the treasury has less."""
@@ -106,6 +110,11 @@ class BatchCosts:
                 "or lend it energy with `lucid-node wallet lend TRX --to ADDRESS`"
             )
         return sun
+
+    def _fees(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> list[TronFee]:
+        data = routers.call(_TRANSFER, _NOBODY, 1)
+        fees = [self._fee(data, self.to_old if self.holders[router].balance else self.to_new) for router in funded]
+        return [*fees, *self._payment_fees(payments, self.one_off)]
 
     def _router_energy(self, is_worker: bool) -> int:
         router = self.routers[is_worker]

@@ -24,7 +24,7 @@ from node.payouts.multisig.treasury import missing_signers
 from node.payouts.multisig.treasury_api import SIGNED, wait_final
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.fees import MARGIN_PERCENT, fee_of, total_of
+from node.tron.fees import MARGIN_PERCENT, fee_of, out_of_time, total_of
 from node.tron.outbox import TronOutbox
 from node.tron.reader import read_balance
 from node.tron.responses import OutcomeState
@@ -157,14 +157,17 @@ class TreasuryOrderApi:
         sun = total_of(fees, treasury, prices, reserve=0)
         if treasury.sun < sun:
             raise UnavailableError(
-                f"this order burns up to {format_amount(sun)} TRX, but the treasury has {format_amount(treasury.sun)}: "
+                f"this order needs {format_amount(sun)} TRX, but the treasury has {format_amount(treasury.sun)}: "
                 f"send the rest to {format_address(self._payouts.treasury)}"
             )
+        limits = [read(signed.raw).fee_limit for signed in transactions]
+        worst = [out_of_time(fee, limit, treasury, prices) for fee, limit in zip(fees, limits, strict=True)]
         return {
             "order": {"request": plan.request, "transactions": write_transactions(transactions)},
             "summary": list(plan.summary),
             "warnings": list(plan.warnings),
             "sun": sun,
+            "worst_sun": total_of(worst, treasury, prices, reserve=0),
             "expires": min(read(signed.raw).expires_ms for signed in transactions),
             "signers": [signer.hex() for signer in await self._signers()],
         }

@@ -48,7 +48,8 @@ class OrderReview(TypedDict):
     order: TreasuryOrder
     summary: Annotated[list[str], "What the order does, in sentences."]
     warnings: list[str]
-    sun: Annotated[int, "The most TRX that sending it burns at today's prices."]
+    sun: Annotated[int, "The most TRX that sending it burns at today's prices, if it succeeds."]
+    worst_sun: Annotated[int, "The most TRX that it burns if its calls exceed TRON's CPU limit."]
     expires: Time
     signers: Annotated[list[Hex], "The accounts that may sign it."]
 

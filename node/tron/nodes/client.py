@@ -6,7 +6,7 @@ Source: tronprotocol/documentation, "HTTP API" and "JSON-RPC API"; java-tron 4.8
 """
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -26,6 +26,7 @@ from node.tron.nodes.event_reader import EventReader
 from node.tron.nodes.receipts import ReceiptReader
 from node.tron.responses import (
     BadTronResponseError,
+    OutOfTimeError,
     Prices,
     SimulationResult,
     SolidView,
@@ -38,6 +39,7 @@ from node.tron.transactions import SignedTransaction, txid
 BUSY: Final = {"SERVER_BUSY", "NO_CONNECTION", "NOT_ENOUGH_EFFECTIVE_CONNECTION", "BLOCK_UNSOLIDIFIED"}
 REFUSALS_MAX: Final = 20_000
 """How many refusals are remembered, which is enough for two batches."""
+SLOW_TRIES: Final = 3
 SILENCE_S: Final = ANSWER_S + 1
 """The sockets' timeout. It only ends the thread of a request that has timed out already."""
 IDLE_S: Final = 5.0
@@ -77,13 +79,23 @@ class TronNode:
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
         """Simulate a contract call without sending a transaction, or a deployment if `contract` is None."""
         body = _call(contract, data, caller, value)
-        return await self.connection.ask("wallet/triggerconstantcontract", body, responses.view_in)
+        return await self._simulate("wallet/triggerconstantcontract", body)
+
+    async def _simulate(self, path: str, body: dict[str, Any]) -> SimulationResult:
+        """Request a simulation. One that runs out of time is repeated, because the node has then cached its data."""
+        for _ in range(SLOW_TRIES):
+            with suppress(OutOfTimeError):
+                return await self.connection.ask(path, body, responses.view_in)
+        raise OutOfTimeError(
+            f"the TRON node {self.name} cannot simulate a contract call within TRON's CPU limit (OUT_OF_TIME): "
+            "try again later, or use a faster node"
+        )
 
     async def solid_view(self, contract: Address, data: bytes, caller: Address) -> SolidView:
         """Simulate a contract call on the final state, and return its output with the solid blocks before and after."""
         first = await self.chain.solid()
         body = _call(contract, data, caller, 0)
-        response = await self.connection.ask("walletsolidity/triggerconstantcontract", body, responses.view_in)
+        response = await self._simulate("walletsolidity/triggerconstantcontract", body)
         if response.refusal is not None:
             raise UnavailableError(
                 f"a contract call failed on the TRON node {self.name} ({response.refusal}): try again later"

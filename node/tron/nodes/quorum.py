@@ -19,6 +19,7 @@ from node.tron.responses import (
     BlockAt,
     Outcome,
     OutcomeState,
+    OutOfTimeError,
     Prices,
     SimulationResult,
     SolidView,
@@ -68,7 +69,7 @@ class TronNodes:
     async def _collect(self, ask: "Callable[[TronNode], Awaitable[Result]]") -> "list[tuple[TronNode, Result]]":
         """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
         replies: list[tuple[TronNode, Result]] = []
-        failed: list[str] = []
+        failed: list[UnavailableError] = []
         wanted = min(COMPARED, len(self._nodes))
         async with trio.open_nursery() as nursery:
 
@@ -77,14 +78,15 @@ class TronNodes:
                     await self._check_chain(node)
                     replies.append((node, await ask(node)))
                 except UnavailableError as error:
-                    failed.append(str(error))
+                    failed.append(error)
                 if len(replies) == wanted or len(failed) > len(self._nodes) - wanted:
                     nursery.cancel_scope.cancel()
 
             for node in self._nodes:
                 nursery.start_soon(one, node)
         if len(replies) < wanted:
-            raise UnavailableError("; ".join(failed))
+            is_slow = any(isinstance(error, OutOfTimeError) for error in failed)
+            raise (OutOfTimeError if is_slow else UnavailableError)("; ".join(map(str, failed)))
         return replies[:wanted]
 
     async def _require_agreement(

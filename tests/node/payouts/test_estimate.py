@@ -93,3 +93,17 @@ async def test_treasury_bears_a_fee_above_the_highest_deduction(tmp_path: Path) 
             await stage.preparing().prepare(0, 30 * USDT, {})
         with pytest.raises(UnavailableError, match="the fee would consume each"):
             await stage.preparing(FixedPayroll(25 * USDT, PEOPLE[:1])).prepare(0, 600_000, {})
+
+
+async def test_deduction_is_for_the_trx_that_payments_burn(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        payroll = FixedPayroll(200 * USDT, PEOPLE[:2])
+        unaided = (await stage.prepare(payroll)).fee
+        lender, stake = stage.faucet.address, 10_000_000 * TRX
+        await stage.faucet.execute(FreezeTrx(lender, stake, Staked.ENERGY))
+        await stage.faucet.execute(Delegate(lender, Staked.ENERGY, stake, stage.payouts.treasury))
+        batch = await stage.prepare(payroll)
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path, look_s=0.02) as post:
+            _funding, *payments = await post.send(stage.signed(batch, *SIGNERS[:2]))
+        burned = sum(one.sent.fee for one in payments) * 300_000 // TRX
+        assert burned <= 2 * batch.fee <= burned * 101 // 100 < unaided
