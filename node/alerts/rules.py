@@ -103,6 +103,7 @@ RULES: Final = (
     AlertRule(
         "RetentionOverdue", Severity.WARNING, "the retention policy is not applied", ("retention.overdue",), 2 * HOUR_MS
     ),
+    AlertRule("PayoutsDue", Severity.INFO, "a closed payout period has unpaid amounts", ("payouts.due",)),
     AlertRule(
         "PayoutsWait",
         Severity.INFO,
@@ -124,6 +125,7 @@ OF_DAEMON: Final = frozenset(
         "ReplicasUncredited",
         "IdentityTwice",
         "PartFails",
+        "PayoutsDue",
     }
 )
 """Alerts whose findings come only from a connected daemon. Without one they cannot be known to be resolved."""

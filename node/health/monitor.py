@@ -49,6 +49,7 @@ from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
+from node.payouts.payrolls.due_file import describe_due
 from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
@@ -248,6 +249,8 @@ def _measurements(status: NodeStatus) -> dict[str, int]:
 
 def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
     """Yield the problems in a daemon's status, including those that only matter if they last."""
+    if due := [describe_due(period) for period in status["payouts_due"] if not period["on_hold"]]:
+        yield Finding("payouts.due", f"payout {'; '.join(due)}")
     if status["payouts_unsigned"]:
         remedy = "run `lucid-node payout sign` to review and sign them"
         yield Finding(

@@ -26,6 +26,7 @@ from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
+from node.payouts.payrolls.due_file import DuePeriod, read_due
 from node.sessions.backup_receipts import BackupReceipt
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
@@ -97,6 +98,7 @@ class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
 
     ledger: str
     payout_problems: list[PayoutProblem]
+    payouts_due: list[DuePeriod]
     ledgers: list[LedgerSpan]
     backup: BackupSummary | None
     damage: str | None
@@ -317,6 +319,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         **_payouts(home),
         **protection_status(home, backups),
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
+        "payouts_due": read_due(home.payrolls, wall_ms()),
         "backup": backup_summary(home),
         "damage": load_failed_checks(home.backups).get(SCRUB),
         "alerts": [*load_health_state(home).firing],

@@ -31,6 +31,7 @@ from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
 from node.payouts.multisig.treasury_api import TreasuryApi
+from node.payouts.payrolls.due_watch import DueWatcher
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages.double_payment import StageHandover
 from node.payouts.stages.stage_api import StageApi
@@ -110,12 +111,16 @@ class PayoutFeature:
             keys=keys,
         )
         TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers).register(control)
+        timing = context.terms.genesis.timing
+        watcher = DueWatcher(payrolls, rules, context.host.clock.now, context.log)
+        self._watch_due = partial(watcher.run, tron.outbox, timing.hour_slots * timing.slot_s)
 
     async def start(self, tasks: SupervisedTasks) -> None:
-        """Start sending batches and exchanging signatures."""
+        """Start sending batches, exchanging signatures and watching what is due."""
         tasks.keep("payouts", self._sender.run)
         tasks.keep("payouts to sign", self._exchange.run)
         tasks.keep("payout stages", self._stages.run)
+        tasks.keep("payouts due", self._watch_due)
 
 
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:

@@ -1,0 +1,23 @@
+"""Runs commands in threads, each with its own output, so that several nodes can run one at the same time."""
+
+from io import StringIO
+
+import trio
+
+from node.cli import Invocation, _lazy_parser
+from node.console import Console
+from node.exits import CommandError
+from node.home.data_directory import Home
+
+
+async def typed(home: Home, *words: str) -> tuple[int, str]:
+    """Run a command, and return its exit code and all that it printed."""
+    output = StringIO()
+
+    def run() -> int:
+        return Invocation(_lazy_parser(), words).run(home, Console(out=output, err=output), lambda _directory: None)
+
+    try:
+        return await trio.to_thread.run_sync(run), output.getvalue()
+    except CommandError as error:
+        return error.code, f"{output.getvalue()}{error}"
