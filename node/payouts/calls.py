@@ -519,6 +519,8 @@ class SendSignedResult(TypedDict):
     txid: Hex
     block: int
     fee: Annotated[int, "In sun."]
+    elsewhere: NotRequired[Annotated[bool, "True if another node has sent it."]]
+    unneeded: NotRequired[Annotated[str, "Why it was not sent, although its purpose is met. `block` is then 0."]]
 
 
 SEND_SIGNED: Final = DaemonCall(

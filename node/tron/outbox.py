@@ -102,7 +102,7 @@ class TronOutbox:
         """Keeps test transactions from being resent on another chain, and from counting as real payments."""
         self._tron = tron
         self._log = log
-        self._look_s = look_s
+        self.look_s = look_s
         self._rows: dict[Key, TronOutboxEntry] = {}
         self._changed = trio.Event()
         self._wake = trio.Event()
@@ -195,8 +195,8 @@ class TronOutbox:
         polls = 1
         while True:
             self._wake = trio.Event()
-            pending = await self.settle(OVERDUE_POLLS * self._look_s)
-            with trio.move_on_after(polls * self._look_s if pending else math.inf):
+            pending = await self.settle(OVERDUE_POLLS * self.look_s)
+            with trio.move_on_after(polls * self.look_s if pending else math.inf):
                 await self._wake.wait()
             polls = 1 if self._wake.is_set() else min(2 * polls, SLOWEST_POLLS)
 

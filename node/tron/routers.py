@@ -160,11 +160,13 @@ CANCEL_CHANGE: Final = bytes.fromhex("d847ea62")
 PROPOSE_CHANGE: Final = f"proposeChange({','.join(SETTINGS_TYPES)})"
 APPLY_CHANGE: Final = f"applyChange({','.join(SETTINGS_TYPES)})"
 """The signatures of the calls that take `RouterSettings.words`. The treasury sends them to the plain router."""
+_DISBURSE: Final = "disburse(bytes32,address,uint256,uint16)"
+_DISBURSE_KYC: Final = "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)"
 
 
 def disburse(payment: Disbursement) -> bytes:
     """Encode the call that makes a payment through the plain router. Only the disburser (the treasury) may send it."""
-    return call("disburse(bytes32,address,uint256,uint16)", *payment)
+    return call(_DISBURSE, *payment)
 
 
 def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
@@ -172,8 +174,7 @@ def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
     r = word.signature[:32]
     s = word.signature[32:64]
     v = 27 + word.signature[64]
-    function = "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)"
-    return call(function, *payment, word.kyc, word.expires_s, v, r, s)
+    return call(_DISBURSE_KYC, *payment, word.kyc, word.expires_s, v, r, s)
 
 
 def reclaim(amount: int) -> bytes:
@@ -209,6 +210,17 @@ def parse_paid_event(topics: Sequence[bytes], data: bytes) -> Disbursement | Non
         return None
     amount, reason = decode(["uint256", "uint16"], data)
     return Disbursement(Digest(topics[1]), Address(topics[2][12:]), amount, reason)
+
+
+def parse_payment_call(data: bytes) -> Disbursement | None:
+    """Decode a call that `disburse` or `disburse_kyc` has encoded; None for any other call."""
+    if data[:4] not in {selector(_DISBURSE), selector(_DISBURSE_KYC)}:
+        return None
+    try:
+        name, to, amount, reason = decode(_types(_DISBURSE), data[4:132])
+    except AbiError:
+        return None
+    return Disbursement(Digest(name), Address(bytes.fromhex(to[2:])), amount, reason)
 
 
 def refusal(output: bytes) -> str:

@@ -60,6 +60,7 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
             Address(contract), topics, Millis(since), Millis(until)
         ),
         "send": lambda raw, signatures: nodes.send(SignedTransaction(raw, tuple(signatures))),
+        "is_included": lambda name: nodes.is_included(Digest(name)),
         "outcome": lambda name, expires_ms: nodes.outcome(Digest(name), expires_ms),
         "outcomes": lambda asked: nodes.outcomes([(Digest(name), expires_ms) for name, expires_ms in asked]),
     }

@@ -182,6 +182,10 @@ class Tron(WorkerClient):
         """Broadcast a transaction that the caller has stored; repeating is harmless. Raises BroadcastRefusedError."""
         await self._ask("send", *signed)
 
+    async def is_included(self, name: Digest) -> bool:
+        """Return whether the transaction with the ID `name` is in a block, which need not be final."""
+        return bool(await self._ask("is_included", name))
+
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired."""
         return _outcome(await self._ask("outcome", name, expires_ms))

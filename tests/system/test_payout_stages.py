@@ -123,6 +123,7 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 upgrade = ("payout", "upgrade", "--reference-fee", "4", "--yes", "--out")
                 await typed(founder, *upgrade, f"{folder}/4")
                 assert "already" in (await typed(founder, *upgrade, f"{folder}/5", expected=NO))["error"]
+                assert (await typed(founder, "status"))["failures"] == {}
 
             Home(founder).write_settings({"tron_nodes": new.box.url})
             async with homes.daemon(0):

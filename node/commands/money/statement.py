@@ -94,6 +94,10 @@ def _funds(books: StatementResult) -> Iterator[str]:
     yield "Available to move now"
     for purpose, amount in books["available"].items():
         yield _line(purpose, amount)
+    if books["in_treasury"] < sum(books["available"].values()):
+        yield f"The treasury itself holds only {format_amount(books['in_treasury'])} USDT, so reclaim the rest first."
+    for advice in books["reclaimable"]:
+        yield f"{advice}, unless a batch or an order is using it."
 
 
 def _transfers(books: StatementResult) -> Iterator[str]:

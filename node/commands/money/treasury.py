@@ -6,6 +6,7 @@ An order is a JSON file that the signers pass around.
 import argparse
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 
 from node import value_parsers
@@ -20,11 +21,13 @@ from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.payouts.batches.batch import NEEDED
 from node.payouts.multisig.order_calls import (
+    PREPARE_TRX_MOVE,
     SEND_TREASURY_ORDER,
     TREASURY_ROUTERS,
     OrderReview,
     RouterKeysAndCaps,
     TreasuryRequest,
+    TrxMoveArguments,
 )
 from node.payouts.multisig.order_files import (
     ReviewedOrder,
@@ -36,7 +39,9 @@ from node.payouts.multisig.order_files import (
     sign_order,
 )
 from node.payouts.multisig.purposes import Purpose
+from node.payouts.multisig.transaction_files import write_unsigned
 from node.tron.addresses import format_address
+from node.tron.transactions import SignedTransaction
 from node.wallet.signers import SignerChoice, device_notice
 
 _NEXT: Final = "This writes an order to a file. Nothing happens until two signers have signed it and someone sends it."
@@ -100,6 +105,19 @@ def _reading_books(console: Console) -> Iterator[None]:
         progress.end()
 
 
+def move_trx(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write a transfer of the treasury's TRX, for `wallet sign` and `wallet send`."""
+    check_treasury(home)
+    move = ask(home.path, PREPARE_TRX_MOVE, TrxMoveArguments(to=args.to, amount=args.amount))
+    raw, name = bytes.fromhex(move["raw"]), shell_word(args.out)
+    write_unsigned(args.out, raw)
+    print_transaction(home, SignedTransaction(raw, ()), console)
+    console.say(f"The treasury keeps {format_amount(move['remains'])} TRX for the fees of payouts and orders.")
+    console.say(f"Wrote {args.out}. Two of the three signers must run `lucid-node wallet sign {name}`")
+    console.result({**move, "file": args.out})
+    return DONE
+
+
 def read(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Check an order on this node, and show what it does."""
     console.result(_review(args.file, home, console).review)
@@ -109,6 +127,10 @@ def read(args: argparse.Namespace, home: Home, console: Console) -> int:
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Check an order on this node, show what it does, and add a signature to its file after confirmation."""
     order = _review(args.file, home, console)
+    if order.review["done"]:
+        console.say("It needs no signature.")
+        console.result({"file": args.file, "signer": None, "done": True})
+        return DONE
     if (notice := device_notice(args.by, [signed.raw for signed in order.transactions])) is not None:
         console.say(notice)
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
@@ -118,7 +140,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress.end()
     ready = f"To carry it out, run `lucid-node treasury send {shell_word(args.file)}`"
     console.say(f"Signed by {format_address(account)}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
-    console.result({"file": args.file, "signer": account, "signatures": signed})
+    console.result({"file": args.file, "signer": account, "signatures": signed, "done": False})
     return DONE
 
 
@@ -130,10 +152,11 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     with explain_interruption("repeat the command to continue; nothing is sent twice"):
         result = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
     progress.end()
-    done = f"The order is final on TRON, in {format_count(count, 'transaction')}:"
-    console.say(done if result["sent"] else "This order was carried out before, and nothing was sent now:")
+    console.say(result["summary"])
     for name in result["txids"]:
-        console.say(f"  {name}")
+        console.say(f"  transaction {name}")
+    for warning in result["warnings"]:
+        console.say(f"Warning: {warning}.")
     if result["sent"] and order["request"].get("action") == "propose":
         console.say("`lucid-node treasury routers` shows when you can apply the change.")
     console.result(result)
@@ -176,10 +199,11 @@ def _review(name: str, home: Home, console: Console) -> ReviewedOrder:
     """Have the node check an order, and print its findings and the decoded bytes that are signed."""
     with _reading_books(console):
         order = review_order(home, name)
-    console.say(f"This node builds the same {format_count(len(order.transactions), 'transaction')}:")
-    for signed in order.transactions:
-        print_transaction(home, signed, console)
-    console.say("")
+    if not order.review["done"]:
+        console.say(f"This node builds the same {format_count(len(order.transactions), 'transaction')}:")
+        for signed in order.transactions:
+            print_transaction(home, signed, console)
+        console.say("")
     _print_review(order.review, console)
     return order
 
@@ -189,6 +213,8 @@ def _print_review(review: OrderReview, console: Console) -> None:
         console.say(sentence)
     for warning in review["warnings"]:
         console.say(f"Warning: {warning}.")
+    if review["done"]:
+        return
     console.say(
         f"It burns up to {format_amount(review['sun'])} of the treasury's TRX if it succeeds, "
         f"and up to {format_amount(review['worst_sun'])} if a call exceeds TRON's CPU limit."
@@ -208,6 +234,7 @@ def add_commands(parser: CommandParser) -> None:
     parser.add_command("read", "check an order on this node and show what it does", _define_read)
     parser.add_command("sign", "check an order on this node, review it and sign it", _define_sign)
     parser.add_command("send", "broadcast an order with two signatures and wait until it is final", _define_send)
+    parser.add_command("move-trx", "write a transfer of the treasury's TRX", _define_move_trx)
 
 
 def _add_out(parser: CommandParser) -> None:
@@ -232,6 +259,19 @@ def _define_move(parser: CommandParser) -> None:
         "--again", action="store_true", help="pay although this address has received this amount for this purpose"
     )
     _add_out(parser)
+
+
+def _define_move_trx(parser: CommandParser) -> None:
+    parser.describe(
+        logged(move_trx),
+        "This writes a transaction to a file. Two signers run `wallet sign` on it, and `wallet send` then sends it.",
+        examples=["lucid-node treasury move-trx 500 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"],
+    )
+    parser.add_argument(
+        "amount", metavar="TRX", type=partial(value_parsers.dollars_or_all, unit="trx"), help="the amount, or `all`"
+    )
+    parser.add_argument("--to", metavar="TRON-ACCOUNT", required=True, help="the address to pay (T…)")
+    parser.add_argument("--out", metavar="FILE", default="trx.json", help="the file to write (default: trx.json)")
 
 
 def _define_pay(parser: CommandParser) -> None:

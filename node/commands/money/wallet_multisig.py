@@ -50,8 +50,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(notice)
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
-    address = sign_transaction(home, file, SignerChoice(args.by, args.passphrase_file))
-    count = len(signed.signatures) + 1
+    address, count = sign_transaction(home, file, SignerChoice(args.by, args.passphrase_file))
     console.say(f"Signed by {format_address(address)}; {args.file} now has {format_count(count, 'signature')}.")
     console.say(f"Pass it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
     console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": count})
@@ -69,11 +68,12 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress = console.progress("Sending", "")
     asked = SendSignedArguments(raw=signed.raw.hex(), signatures=[signature.hex() for signature in signed.signatures])
     result = ask(
-        home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
+        home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Sending it to TRON; final in about a minute")
     )
     progress.end()
     fee = f", for a fee of {format_amount(result['fee'])} TRX" if result["fee"] else ""  # a lite node reports none
-    console.say(f"The transaction is final in block {result['block']}{fee}.")
+    sender = "Another node has sent it. " if result.get("elsewhere") else ""
+    console.say(result.get("unneeded") or f"{sender}The transaction is final in block {result['block']}{fee}.")
     console.result(result)
     return DONE
 

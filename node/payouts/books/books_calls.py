@@ -84,6 +84,8 @@ class StatementResult(TypedDict):
     entries: list[StatementEntry]
     closing: Annotated[dict[str, int], "The funds at the end. They add up to the accounts' closing balances."]
     available: Annotated[dict[str, int], "The amount that may be moved now, by purpose."]
+    in_treasury: Annotated[int, "The treasury's own balance now. No move can exceed it."]
+    reclaimable: Annotated[list[str], "The USDT in each router now, and the command that returns it."]
     problems: Annotated[list[str], "Everything that is not explained."]
 
 

@@ -15,6 +15,7 @@ from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.books.income import CloseProgress, ignore_progress
 from node.payouts.books.statement import BookEntry, Bookkeeper, EntryKind, Fund, available_amounts, funds_after
 from node.payouts.multisig.purposes import Purpose
+from node.payouts.multisig.reclaiming import advise_reclaim
 from node.payouts.payrolls.payroll_api import progress_reporter
 from node.payouts.payrolls.period_close import PayrollCalculator, WrongPayrollError
 from node.tron.routers import Disbursement
@@ -79,6 +80,8 @@ class TreasuryBooks:
         closing = funds_after([*earlier, *entries])
         opening = {account.address: account.opening for account in first.accounts}
         available = available_amounts(funds_after(keeper.entries), keeper.books)
+        in_routers = dict(pages[-1].closing())
+        in_treasury = in_routers.pop(self._payrolls.payouts.treasury)
         return {
             "first": first.month,
             "last": last.month,
@@ -91,6 +94,8 @@ class TreasuryBooks:
             "entries": [_entry(entry) for entry in entries],
             "closing": _by_name(closing),
             "available": {purpose.value: amount for purpose, amount in available.items()},
+            "in_treasury": in_treasury,
+            "reclaimable": advise_reclaim(in_routers),
             "problems": _problems(entries, closing),
         }
 

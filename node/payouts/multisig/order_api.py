@@ -5,6 +5,7 @@ A reviewer plans the order's request itself, and accepts only transactions that 
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, NamedTuple
 
 import trio
@@ -14,20 +15,20 @@ from consensus.ids import Address
 from node.amounts import format_amount
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING
 from node.payouts.batches.prepare import LASTS_MS
 from node.payouts.multisig import order_calls
-from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner
+from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner, keys_and_caps
+from node.payouts.multisig.order_progress import OrderProgress, OrderTracker
+from node.payouts.multisig.shared_sending import SIGNED, send_shared
 from node.payouts.multisig.treasury import missing_signers
-from node.payouts.multisig.treasury_api import SIGNED, wait_final
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.fees import MARGIN_PERCENT, fee_of, out_of_time, total_of
-from node.tron.outbox import TronOutbox
+from node.tron.outbox import TronOutbox, TronOutboxEntry
 from node.tron.reader import read_balance
-from node.tron.responses import OutcomeState
 from node.tron.router_state import pending_change, read_router, settings_of, version_of
 from node.tron.transactions import EXPIRES_MS_MAX, ContractCall, SignedTransaction, draft, read, signer_of, txid
 from node.tron.worker_client import Tron
@@ -105,7 +106,20 @@ class TreasuryOrderApi:
 
     async def _review(self, request: Request[order_calls.TreasuryOrder]) -> order_calls.OrderReview:
         """Check that an order's transactions do what its request says, and that the books allow it."""
-        return await self._check(request.args["request"], read_transactions(request.args))
+        asked, transactions = request.args["request"], read_transactions(request.args)
+        progress = await self._progress(asked, transactions)
+        if not progress.done:
+            return await self._check(asked, transactions)
+        return {
+            "order": request.args,
+            "summary": [progress.done],
+            "warnings": [progress.left] if progress.left else [],
+            "sun": 0,
+            "worst_sun": 0,
+            "expires": min(read(signed.raw).expires_ms for signed in transactions),
+            "signers": [signer.hex() for signer in await self._signers()],
+            "done": True,
+        }
 
     async def _check(
         self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction]
@@ -170,57 +184,86 @@ class TreasuryOrderApi:
             "worst_sun": total_of(worst, treasury, prices, reserve=0),
             "expires": min(read(signed.raw).expires_ms for signed in transactions),
             "signers": [signer.hex() for signer in await self._signers()],
+            "done": False,
         }
 
     async def _send(self, request: Request[order_calls.TreasuryOrder]) -> order_calls.SentTreasuryOrder:
-        """Send an order's transactions one after the other, and stop at the first that fails."""
-        signers = await self._signers()
-        transactions = [_with_needed_signatures(signed, signers) for signed in read_transactions(request.args)]
+        """Send an order's transactions one after the other. If one fails, report what TRON shows of the order."""
+        asked, transactions = request.args["request"], read_transactions(request.args)
+        progress = OrderProgress([txid(signed.raw) for signed in transactions], "The order is final on TRON.")
         sent = 0
         async with self._sending:
-            for at, signed in enumerate(transactions):
-                await request.progress({"done": at, "of": len(transactions)})
-                if await self._is_final(signed):
-                    continue
-                try:
-                    await self._send_one(request.args["request"], transactions, at)
-                except UnavailableError as error:
-                    if at == 0:
-                        raise
-                    raise UnavailableError(
-                        f"{error}; {at - 1} of {len(transactions) - 1} payments were made, and the router holds the "
-                        "rest: send the order again, or return it with `lucid-node treasury reclaim ROUTER`"
-                    ) from error
-                sent += 1
-        return {"txids": [txid(signed.raw).hex() for signed in transactions], "sent": sent}
-
-    async def _send_one(
-        self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction], at: int
-    ) -> None:
-        """Send one transaction of an order. After the first, the books have moved on and the IDs protect the rest."""
-        signed = transactions[at]
-        key = (SIGNED, txid(signed.raw))
-        if self._outbox.status(key) is None:
-            if at == 0:
-                await self._check(request, transactions)
+            try:
+                for at, signed in enumerate(transactions):
+                    await request.progress({"done": at, "of": len(transactions)})
+                    before = self._outbox.status((SIGNED, txid(signed.raw)))
+                    approve = partial(self._approve, asked, transactions, at)
+                    outcome = await send_shared(self._tron, self._outbox, signed.raw, approve)
+                    sent += isinstance(outcome, TronOutboxEntry) and outcome != before
+            except (CheckFailedError, UnavailableError) as error:
+                progress = await self._explain(asked, transactions, error, is_funded=at > 0)
             else:
-                call = read(signed.raw).operation
-                assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
-                await self._simulate(call)
-            if await missing_signers(self._tron, signed):
-                raise CheckFailedError(
-                    "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"
-                )
-            await self._outbox.put({key: signed})
-        else:
-            self._outbox.retry([key])
-        await wait_final(self._outbox, key)
+                if not sent:
+                    progress = progress._replace(done="This order was carried out before, and nothing was sent now.")
+        return {
+            "txids": [name.hex() for name in progress.final],
+            "sent": sent,
+            "summary": progress.done,
+            "warnings": [progress.left] if progress.left else [],
+        }
 
-    async def _is_final(self, signed: SignedTransaction) -> bool:
-        """Return whether a transaction has succeeded, whichever node sent it."""
-        name = txid(signed.raw)
-        outcome = self._outbox.status((SIGNED, name)) or await self._tron.outcome(name, read(signed.raw).expires_ms)
-        return outcome.state is OutcomeState.SOLID
+    async def _approve(
+        self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction], at: int
+    ) -> SignedTransaction:
+        """Check one transaction of an order. After the first, the books have moved on and the IDs protect the rest."""
+        signers = await self._signers()
+        signed, *_ = [_with_needed_signatures(one, signers) for one in transactions[at:]]
+        if at == 0:
+            await self._check(request, transactions)
+        else:
+            call = read(signed.raw).operation
+            assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
+            await self._simulate(call)
+        if await missing_signers(self._tron, signed):
+            raise CheckFailedError(
+                "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"
+            )
+        return signed
+
+    async def _explain(
+        self,
+        request: order_calls.TreasuryRequest,
+        transactions: Sequence[SignedTransaction],
+        error: CommandError,
+        *,
+        is_funded: bool,
+    ) -> OrderProgress:
+        """Return the progress of an order that could not be sent because its work is done. Raises CommandError."""
+        try:
+            progress = await self._progress(request, transactions)
+        except UnavailableError:
+            if not is_funded:
+                raise error from None
+            raise UnavailableError(f"{error}; a router may hold the order's USDT: send the order again") from error
+        if progress.done:
+            return progress
+        if not is_funded:
+            raise error
+        paid = f"{len(progress.final[1:])} of {len(transactions) - 1} payments were made"
+        remedy = "send the order again to continue" if progress.can_continue else "create a new order for the rest"
+        raise UnavailableError("; ".join(filter(None, (str(error), f"{paid}: {remedy}", progress.left)))) from error
+
+    async def _progress(
+        self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction]
+    ) -> OrderProgress:
+        """Return what TRON shows of an order. Raises CheckFailedError if another one has overtaken it."""
+        tracker = OrderTracker(self._payouts, self._tron, self._planner.books, self._outbox.look_s)
+        progress = await tracker.progress(request, transactions)
+        if progress.overtaken:
+            advice = "see `lucid-node treasury statement` before you create a new one"
+            problem = f"this order cannot be completed, because {progress.overtaken}: {advice}"
+            raise CheckFailedError("; ".join(filter(None, (problem, progress.left))))
+        return progress
 
     async def _routers(self, _request: Request[NoFields]) -> order_calls.TreasuryRouters:
         """Return the state of all routers that the treasury has had."""
@@ -239,8 +282,8 @@ class TreasuryOrderApi:
         pending: order_calls.PendingRouterChange | None = None
         if summaries[-1]["version"] > 1 and (change := await pending_change(tron, payouts.router)) is not None:
             due = change.due_s * 1000
-            pending = {**_keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
-        settings = _keys_and_caps(await settings_of(tron, payouts.kyc_router))
+            pending = {**keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
+        settings = keys_and_caps(await settings_of(tron, payouts.kyc_router))
         return {"routers": summaries, "settings": settings, "pending": pending}
 
 
@@ -253,12 +296,3 @@ def _with_needed_signatures(signed: SignedTransaction, signers: Collection[Addre
             f"this order has {len(valid)} of the {NEEDED} signatures that it needs: run `lucid-node treasury sign FILE`"
         )
     return SignedTransaction(signed.raw, tuple(valid[:NEEDED]))
-
-
-def _keys_and_caps(settings: routers.RouterSettings) -> order_calls.RouterKeysAndCaps:
-    return {
-        "compliance": format_address(settings.compliance),
-        "pauser": format_address(settings.pauser),
-        "payment_cap": settings.caps.payment,
-        "daily_cap": settings.caps.day,
-    }

@@ -52,6 +52,7 @@ class OrderReview(TypedDict):
     worst_sun: Annotated[int, "The most TRX that it burns if its calls exceed TRON's CPU limit."]
     expires: Time
     signers: Annotated[list[Hex], "The accounts that may sign it."]
+    done: Annotated[bool, "True if TRON shows that nothing remains to be sent. `summary` then says why."]
 
 
 PREPARE_TREASURY_ORDER: Final = DaemonCall(
@@ -65,8 +66,10 @@ REVIEW_TREASURY_ORDER: Final = DaemonCall(
 class SentTreasuryOrder(TypedDict):
     """The result of `send_treasury_order`."""
 
-    txids: list[Hex]
-    sent: Annotated[int, "The number of transactions that were not final before this call."]
+    txids: Annotated[list[Hex], "The order's transactions that have succeeded."]
+    sent: Annotated[int, "The number of them that this node has sent and that were not final before this call."]
+    summary: Annotated[str, "What TRON shows, in a sentence: this order, or another one, has been carried out."]
+    warnings: Annotated[list[str], "USDT that the order has left in a router, and the command that returns it."]
 
 
 SEND_TREASURY_ORDER: Final = DaemonCall(
@@ -75,6 +78,26 @@ SEND_TREASURY_ORDER: Final = DaemonCall(
     SentTreasuryOrder,
     "Send a treasury order that two signers have signed, and wait until it is final.",
     details="Repeating the call continues an interrupted order, and sends nothing twice.",
+)
+
+
+class TrxMoveArguments(TypedDict):
+    """The arguments of `prepare_trx_move`."""
+
+    to: Annotated[str, "The recipient's TRON address."]
+    amount: Annotated[int | None, "In sun; null for the whole balance less the fee."]
+
+
+class TrxMove(TypedDict):
+    """An unsigned transfer of the treasury's TRX."""
+
+    raw: Annotated[Hex, "The transaction, which two signers must sign."]
+    amount: int
+    remains: Annotated[int, "The treasury's balance after the transfer and its fee."]
+
+
+PREPARE_TRX_MOVE: Final = DaemonCall(
+    "prepare_trx_move", TrxMoveArguments, TrxMove, "Build a transfer of the treasury's TRX. Nothing is sent."
 )
 
 

@@ -6,7 +6,7 @@ so two orders that were checked against the same books share an ID, and only one
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network
@@ -17,8 +17,9 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.chain_state import read_holders
 from node.payouts.books.statement_api import FinalBooks
-from node.payouts.multisig.order_calls import TreasuryRequest
+from node.payouts.multisig.order_calls import RouterKeysAndCaps, TreasuryRequest
 from node.payouts.multisig.purposes import Purpose
+from node.payouts.multisig.reclaiming import advise_reclaim
 from node.payouts.multisig.setup_review import check_key
 from node.payouts.payrolls.payroll import Payroll, part_id, payment_id
 from node.payouts.recipients import check_on_tron
@@ -66,6 +67,21 @@ def describe_change(old: routers.RouterSettings, new: routers.RouterSettings) ->
     return [f"The {name} changes from {was} to {now}." for name, was, now in pairs if was != now]
 
 
+def keys_and_caps(settings: routers.RouterSettings) -> RouterKeysAndCaps:
+    """Return the routers' settings as requests and results name them."""
+    return {
+        "compliance": format_address(settings.compliance),
+        "pauser": format_address(settings.pauser),
+        "payment_cap": settings.caps.payment,
+        "daily_cap": settings.caps.day,
+    }
+
+
+def names_change(request: TreasuryRequest, settings: routers.RouterSettings) -> bool:
+    """Return whether a request to cancel a change is meant for these settings. One that names none is for any."""
+    return all(request.get(name, value) == value for name, value in keys_and_caps(settings).items())
+
+
 class OrderPlanner:
     """Plans treasury orders.
 
@@ -88,7 +104,7 @@ class OrderPlanner:
         self._network = network
         self._payouts = payouts
         self._tron = tron
-        self._books = books
+        self.books = books
         self._payroll = payroll
         self._address_of = address_of
         self._check_routers = check_routers
@@ -120,7 +136,7 @@ class OrderPlanner:
     async def _move(self, request: TreasuryRequest, purpose: Purpose, to: Address) -> OrderPlan:
         await check_on_tron(self._tron, self._payouts, to)
         await self._check_routers()
-        books = await self._books()
+        books = await self.books()
         available = books.available[purpose]
         amount = request.get("amount") or available
         reason = routers.PayoutReason[purpose.name]
@@ -164,7 +180,7 @@ class OrderPlanner:
                 f"{who} is due no payment for period {period}: see `lucid-node payroll show {period}`"
             )
         name = payment_id(self._network, period, account)
-        made = (await self._books()).payments
+        made = (await self.books()).payments
         first = next(number for number in count() if part_id(name, number) not in made)
         rest = due.gross - sum(made[part_id(name, number)].amount for number in range(first))
         if rest <= 0 or await self._is_paid(part_id(name, first)):
@@ -252,10 +268,9 @@ class OrderPlanner:
         """Return the transfer of the whole amount to the router, whose own balance may belong to a batch."""
         has = (await read_holders(self._tron, self._payouts, []))[self._payouts.treasury].balance
         if has < amount:
-            raise UnavailableError(
-                f"the treasury itself holds only {format_amount(has)} USDT: "
-                "return the routers' funds with `lucid-node treasury reclaim ROUTER`"
-            )
+            held = {one: await read_balance(self._tron, self._payouts.usdt, one) for one in self._payouts.all_routers}
+            advice = "; ".join(advise_reclaim(held)) or "see `lucid-node treasury statement`"
+            raise UnavailableError(f"the treasury itself holds only {format_amount(has)} USDT: {advice}")
         return self._call(self._payouts.usdt, routers.call(TRANSFER, router, amount))
 
     # ------------------------------------------------------------------ routers
@@ -320,6 +335,10 @@ class OrderPlanner:
             raise CheckFailedError("no change of the routers is pending: see `lucid-node treasury routers`")
         changes = describe_change(old, pending.settings)
         if request["action"] == "cancel":
+            # The call names no change, so a second order for an earlier change would cancel this one.
+            if not names_change(request, pending.settings):
+                raise CheckFailedError("this order is for an earlier change: see `lucid-node treasury routers`")
+            request = cast(TreasuryRequest, {**request, **keys_and_caps(pending.settings)})
             summary = ["The treasury cancels the pending change, so that none of this happens:", *changes]
             return OrderPlan(request, [self._call(router, routers.CANCEL_CHANGE)], summary)
         if (await self._tron.newest()).time < pending.due_s * 1000:

@@ -5,6 +5,7 @@ The files use tronweb's JSON format, so programs based on tronweb can sign the s
 
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -46,8 +47,8 @@ def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
     check_addresses(home, raw, warn)
 
 
-def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) -> Address:
-    """Add a signature to a transaction's file, and return the signer."""
+def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) -> tuple[Address, int]:
+    """Add a signature to a transaction's file. Return the signer and the number of signatures."""
     raw, earlier = file.signed
     with signer(home, choice.spec, choice.passphrase_file) as key:
         address = key.address
@@ -55,10 +56,14 @@ def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) ->
             raise CheckFailedError(
                 f"{format_address(address)} has already signed this transaction: pass it to the next signer"
             )
-        signatures = [signature.hex() for signature in (*earlier, key.sign(raw))]
+        own = key.sign(raw)
+    with suppress(CommandError):  # another signer may have signed the same file in the meantime
+        if (latest := read_transaction(file.name).signed).raw == raw:
+            earlier += latest.signatures
+    signatures = [*{signer_of(raw, signature): signature.hex() for signature in (*earlier, own)}.values()]
     with explain_os_errors(f"{file.name} cannot be written"):
         durable.replace(Path(file.name), _json({**file.document, "signature": signatures}))
-    return address
+    return address, len(signatures)
 
 
 def write_unsigned(name: str, raw: bytes) -> None:

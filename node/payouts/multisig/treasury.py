@@ -1,4 +1,4 @@
-"""Changes the treasury's signers on TRON to the three that the nodes have voted for.
+"""The treasury's account on TRON: its signers, the change to the three that the nodes have voted for, and its TRX.
 
 The vote is recorded in our chain's SignerRegistry. Two of the previous signers must sign the permission update.
 """
@@ -9,10 +9,15 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.amounts import format_amount
-from node.exits import CheckFailedError, UnavailableError
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED
+from node.payouts.multisig.order_calls import TrxMove
+from node.payouts.recipients import check_on_tron
 from node.tron import transactions
 from node.tron.addresses import format_address
+from node.tron.fees import fee_of
+from node.tron.responses import TronAccount
 from node.tron.worker_client import Tron
 
 _TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - 3_600_000
@@ -47,9 +52,7 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     wanted = multisig_permissions(treasury, signers)
     owner = account.owner_permission
     present = tuple(key for key, _ in owner.keys) if owner is not None else (treasury,)
-    if owner is not None and [*map(_plain, (owner, *account.actives))] == [
-        *map(_plain, (wanted.owner_permission, *wanted.actives))
-    ]:
+    if has_permissions(account, wanted):
         return TreasuryChange(present, signers, None)
     prices = await tron.prices()
     takes = prices.permissions + prices.multisig + _BYTES_SUN
@@ -62,6 +65,40 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     return TreasuryChange(
         present, signers, transactions.draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
     )
+
+
+def has_permissions(account: TronAccount, wanted: transactions.UpdatePermissions) -> bool:
+    """Return whether an update would leave an account's permissions as they are."""
+    if account.owner_permission is None:
+        return False
+    present = (account.owner_permission, *account.actives)
+    return [*map(_plain, present)] == [*map(_plain, (wanted.owner_permission, *wanted.actives))]
+
+
+async def draft_trx_move(tron: Tron, payouts: Payouts, to: Address, amount: int | None) -> TrxMove:
+    """Build a transfer of the treasury's TRX; without an amount, of all that its fee leaves. Raises CommandError.
+
+    It names the owner permission, because the one for payouts allows only contract calls.
+    """
+    if amount is not None and amount <= 0:
+        raise UsageError("the amount must be above 0")
+    await check_on_tron(tron, payouts, to, is_usdt=False)
+    account, prices, newest = await tron.fetch_context(payouts.treasury)
+
+    def draft(sun: int) -> bytes:
+        transfer = transactions.TrxTransfer(payouts.treasury, to, sun)
+        return transactions.draft(transfer, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
+
+    # The free bandwidth may be used up by the time that two signers have signed.
+    activates = not (await tron.account(to)).exists
+    fee = fee_of(draft(account.sun), account, prices, signatures=NEEDED, activates=activates).full
+    most = max(0, account.sun - fee)
+    if not 0 < (amount := amount or most) <= most:
+        raise CheckFailedError(
+            f"the treasury has {format_amount(account.sun)} TRX, and the transfer costs up to {format_amount(fee)}: "
+            f"it can send at most {format_amount(most)} TRX"
+        )
+    return {"raw": draft(amount).hex(), "amount": amount, "remains": most - amount}
 
 
 async def missing_signers(tron: Tron, signed: transactions.SignedTransaction) -> tuple[Address, ...]:

@@ -223,6 +223,10 @@ class TronNodes:
                 raise BroadcastRefusedError("; ".join(refused))
             raise UnavailableError("; ".join(failed))
 
+    async def is_included(self, name: Digest) -> bool:
+        """Return whether both nodes have a transaction in a block, which need not be final."""
+        return all(has for _, has in await self._collect(lambda node: node.receipts.is_included(name)))
+
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return a transaction's outcome, which is WAITING until both nodes report a final one.
 

@@ -57,6 +57,10 @@ class ReceiptReader:
             for outcome, (name, expires_ms) in zip(lookups, asked, strict=True)
         ]
 
+    async def is_included(self, name: Digest) -> bool:
+        """Return whether a block contains a transaction, even one that is not final."""
+        return await self._connection.call("eth_getTransactionByHash", ["0x" + name.hex()], bool)
+
     def forget(self, name: Digest) -> None:
         """Drop a cached outcome."""
         self._final.pop(name, None)

@@ -2,6 +2,8 @@
 
 import json
 from collections.abc import AsyncIterator
+from dataclasses import replace
+from functools import partial
 from io import StringIO
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -18,8 +20,9 @@ from node.control.server import ControlServer
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.log import EventLog
+from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
-from node.payouts.multisig.transaction_files import read_transaction
+from node.payouts.multisig.transaction_files import read_transaction, sign_transaction
 from node.payouts.multisig.treasury import multisig_permissions
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.secp256k1 import address_of, sign_digest
@@ -30,7 +33,11 @@ from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.transactions import Operation, SignedTransaction, TrxTransfer, draft, txid
 from node.tron.worker_client import Tron, tron
+from node.wallet.signers import SignerChoice
 from node.wallet.vault import Secrets, seal_vault
+from tests.node.network_spec.test_network_file import PAYOUTS as NAMED
+from tests.node.payouts.commands import typed
+from tests.node.web.test_payouts_page import home_with_payouts
 
 FIRST = b"\5" * 32
 TREASURY = address_of(FIRST)
@@ -128,6 +135,56 @@ async def test_voted_out_signer_is_replaced_with_two_signatures(
     assert (await run(rig.home, "signers"))[0] == 0
     assert (await rig.tron.account(TREASURY)).owner_permission.keys == tuple((one, 1) for one in accounts[1:])
     assert (await run(rig.home, "send", str(file)))[1] == said  # resending is idempotent
+
+
+@pytest.mark.component
+async def test_two_nodes_change_the_signers_once_and_move_trx_once(rig: TreasuryRig, tmp_path: Path) -> None:
+    people = [owner(tmp_path / str(number)) for number in range(4)]
+    accounts = [secrets.address for _, secrets in people]
+    await rig.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 400 * TRX), FAUCET)
+    await rig.done(multisig_permissions(TREASURY, accounts[:3]), FIRST)
+    rig.voted[:] = accounts[1:]
+    nodes = [home_with_payouts(tmp_path / name, replace(NAMED, treasury=TREASURY)) for name in "abc"]
+
+    async def signed(file: Path, *signers: int) -> None:
+        """Have signers who have all read the file before any of them signs add their signatures."""
+        unsigned = read_transaction(str(file))
+        for at in signers:
+            await trio.to_thread.run_sync(sign_transaction, people[at][0], unsigned, SignerChoice("vault", None))
+
+    async def voted() -> list[Address]:
+        return rig.voted
+
+    async with trio.open_nursery() as nursery:
+        for home in nodes:
+            outbox = TronOutbox(MemoryStore(), rig.tron, EventLog("error"), look_s=0.05)
+            control = ControlServer(home.path, EventLog("error"))
+            TreasuryApi(PAYOUTS, rig.tron, outbox, voted).register(control)
+            nursery.start_soon(outbox.run)
+            await nursery.start(control.serve)
+        first, second, trx = (tmp_path / name for name in ("first", "second", "trx"))
+        for home, file in zip(nodes, (first, second), strict=False):
+            assert (await typed(home, "wallet", "signers", "--out", str(file)))[0] == 1
+            await signed(file, 0, 1)  # the first of them is voted out
+        before = (await rig.tron.account(TREASURY)).sun
+        both = await run_concurrently(*[partial(typed, home, "wallet", "send", str(first)) for home in nodes[:2]])
+        assert [code for code, _ in both] == [0, 0]
+        code, shown = await typed(nodes[2], "wallet", "send", str(first))
+        assert (code, "Another node has sent it" in shown) == (0, True)
+        code, shown = await typed(nodes[2], "wallet", "send", str(second))
+        assert (code, "has made the same change" in shown) == (0, True)
+        assert 100 * TRX < before - (await rig.tron.account(TREASURY)).sun < 200 * TRX
+
+        move = ("treasury", "move-trx", "--to", format_address(accounts[0]), "--out", str(trx))
+        code, shown = await typed(nodes[0], *move, "1000")
+        assert (code, "can send at most" in shown) == (1, True)
+        before = (await rig.tron.account(TREASURY)).sun
+        assert (await typed(nodes[0], *move, "all"))[0] == 0
+        await signed(trx, 2, 3)
+        both = await run_concurrently(*[partial(typed, home, "wallet", "send", str(trx)) for home in nodes[:2]])
+        assert [code for code, _ in both] == [0, 0]
+        assert [(await rig.tron.account(one)).sun for one in (TREASURY, accounts[0])] == [0, before - 2_100_000]
+        nursery.cancel_scope.cancel()
 
 
 JSON = st.recursive(st.none() | st.text() | st.binary().map(bytes.hex), st.lists)

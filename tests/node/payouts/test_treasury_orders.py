@@ -205,7 +205,7 @@ async def test_money_moves_once_and_within_the_books(tmp_path: Path, capfd: pyte
         for node in (2, 0):
             assert (await nodes.run(node, "send", "move.order", "copy"))["sent"] == 0
         assert "add --again" in await nodes.refusal(1, "move", "taxes", "500", *TO, "--out", "second")
-        assert "has already received" in await nodes.refusal(1, "send", rival)
+        assert "another order has paid 100 USDT" in await nodes.refusal(1, "send", rival)
         payment = read(read_transactions(json.loads(Path(rival).read_text()))[1].raw).operation
         tried = await stage.tron.view(payment.contract, payment.data, payment.owner)
         assert "already made" in routers.refusal(tried.output), "the router would refuse the rival order too"
