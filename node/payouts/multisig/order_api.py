@@ -191,7 +191,7 @@ class TreasuryOrderApi:
         """Send an order's transactions one after the other. If one fails, report what TRON shows of the order."""
         asked, transactions = request.args["request"], read_transactions(request.args)
         progress = OrderProgress([txid(signed.raw) for signed in transactions], "The order is final on TRON.")
-        sent = 0
+        sent = at = 0
         async with self._sending:
             try:
                 for at, signed in enumerate(transactions):

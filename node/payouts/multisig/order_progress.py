@@ -2,11 +2,12 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import compress
 from typing import Final, NamedTuple
 
 import trio
 
-from consensus.ids import Digest
+from consensus.ids import Address, Digest
 from node.amounts import format_amount
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.chain_state import find_paid
@@ -22,8 +23,9 @@ from node.tron.router_state import pending_change, settings_of, version_of
 from node.tron.transactions import ContractCall, SignedTransaction, read, txid
 from node.tron.worker_client import Tron
 
-BOOKS_WAITS: Final = (10, 10, 10, 0)
+BOOKS_WAITS: Final = (10, 10, 10)
 """The blocks to wait after each reading of the books that lacks a payment. TRON needs 19 to make it final."""
+_CARRIED_OUT: Final = "This order has been carried out."
 
 
 class OrderProgress(NamedTuple):
@@ -52,35 +54,40 @@ class OrderTracker:
 
     async def progress(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction]) -> OrderProgress:
         """Return an order's progress, which follows from its calls. Raises CommandError."""
-        names = [txid(signed.raw) for signed in transactions]
         if set(await self._states(transactions)) == {OutcomeState.SOLID}:
-            return OrderProgress(names, "This order has been carried out.")
-        first, *others = (read(signed.raw).operation for signed in transactions)
-        assert isinstance(first, ContractCall), "read_transactions accepts nothing else"
+            return OrderProgress([txid(signed.raw) for signed in transactions], _CARRIED_OUT)
+        first, *others = map(_call_of, transactions)
         if not others:
             return OrderProgress((), await self._router_done(request, first))
-        calls = [call for call in others if isinstance(call, ContractCall)]
-        payments = [payment for call in calls if (payment := routers.parse_payment_call(call.data)) is not None]
+        payments = [payment for call in others if (payment := routers.parse_payment_call(call.data)) is not None]
         if len(payments) < len(others):
             return OrderProgress(())
+        return await self._payment_progress(transactions, payments)
 
+    async def _payment_progress(
+        self, transactions: Sequence[SignedTransaction], payments: Sequence[routers.Disbursement]
+    ) -> OrderProgress:
+        """Return the progress of an order that funds a router and then makes these payments."""
         made = await self._made([payment.id for payment in payments])
-        funding, *states = await self._states(transactions)  # again, because `_made` may have waited
-        final = [name for name, state in zip(names, (funding, *states), strict=True) if state is OutcomeState.SOLID]
-        unsent = [payment for payment, state in zip(payments, states, strict=True) if state is not OutcomeState.SOLID]
-        router, left = calls[0].contract, ""
-        if funding is OutcomeState.SOLID:
-            held = await read_balance(self._tron, self._payouts.usdt, router)
-            left = "".join(advise_reclaim({router: min(held, sum(payment.amount for payment in unsent))}))
+        states = await self._states(transactions)  # only now, because `_made` may have waited
+        is_final = [state is OutcomeState.SOLID for state in states]
+        final = [txid(signed.raw) for signed in compress(transactions, is_final)]
+        unsent = [payment for payment, is_sent in zip(payments, is_final[1:], strict=True) if not is_sent]
         if not unsent:
-            return OrderProgress(final, "This order has been carried out.")
+            return OrderProgress(final, _CARRIED_OUT)
+        left = await self._left_in(_call_of(transactions[1]).contract, unsent) if is_final[0] else ""
         if all(made.get(payment.id) == payment for payment in unsent):
             return OrderProgress(final, "Another order has made the same payment, which is not repeated.", left=left)
         if taken := [payment for payment in unsent if payment.id in made]:
             different = next((payment for payment in taken if made[payment.id] != payment), taken[0])
             return OrderProgress(final, overtaken=_describe_rival(made[different.id]), left=left)
-        is_alive = not {OutcomeState.FAILED, OutcomeState.EXPIRED} & set(states)
-        return OrderProgress(final, left=left, can_continue=funding is OutcomeState.SOLID and is_alive)
+        is_alive = {OutcomeState.FAILED, OutcomeState.EXPIRED}.isdisjoint(states)
+        return OrderProgress(final, left=left, can_continue=is_final[0] and is_alive)
+
+    async def _left_in(self, router: Address, unsent: Sequence[routers.Disbursement]) -> str:
+        """Return the advice for the funds of payments that were not made, as far as the router still has them."""
+        held = await read_balance(self._tron, self._payouts.usdt, router)
+        return "".join(advise_reclaim({router: min(held, sum(payment.amount for payment in unsent))}))
 
     async def _states(self, transactions: Sequence[SignedTransaction]) -> list[OutcomeState]:
         asked = [(txid(signed.raw), read(signed.raw).expires_ms) for signed in transactions]
@@ -90,10 +97,12 @@ class OrderTracker:
         """Return the payments that have taken any of these IDs; None for one that no order in the books has made."""
         if not (paid := await find_paid(self._tron, self._payouts, ids)):
             return {}
+        known = (await self._books()).payments
         for blocks in BOOKS_WAITS:
-            if paid <= (known := (await self._books()).payments).keys():
+            if paid <= known.keys():
                 break
             await trio.sleep(blocks * self._block_s)
+            known = (await self._books()).payments
         return {name: known.get(name) for name in paid}
 
     async def _router_done(self, request: TreasuryRequest, call: ContractCall) -> str:
@@ -115,6 +124,12 @@ class OrderTracker:
             if pending is None or not names_change(request, pending.settings):
                 return "This change is no longer pending, and is not in force."
         return ""
+
+
+def _call_of(signed: SignedTransaction) -> ContractCall:
+    call = read(signed.raw).operation
+    assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
+    return call
 
 
 def _describe_rival(payment: routers.Disbursement | None) -> str:
