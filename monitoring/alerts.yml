@@ -245,6 +245,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the retention policy is not applied"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: PayoutsDue
+        expr: max without (code) (lucid_finding{code=~"payouts[.]due"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: a closed payout period has unpaid amounts"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsWait
         expr: max without (code) (lucid_finding{code=~"payouts[.]unsigned|payouts[.]unattested"}) > 0
         for: 60m
