@@ -241,3 +241,16 @@ async def test_calls_report_missing_tron_configuration() -> None:
         for call, args in (("tron_account", {}), ("tron_order", {"do": "claim"})):
             with pytest.raises(CommandError, match=says):
                 await checked_call(control_of(purse), call, args)
+
+
+async def test_withdrawal_that_runs_out_of_time_costs_the_quoted_worst_case(tmp_path: Path) -> None:
+    async with bank(tmp_path) as on:
+        faucet = on.payouts.treasury
+        await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, USDT)))
+        await on.done(TrxTransfer(faucet, ME, 50 * TRX))
+        quote = await on.order("withdraw", to=format_address(PAYEE), look=True)
+        await on.box.ask("sandbox/speed", steps_per_ms=0)
+        with pytest.raises(UnavailableError, match="exceeded TRON's CPU limit"):
+            await on.order("withdraw", to=format_address(PAYEE), most=quote["sun"], name="slow")
+        assert quote["sun"] < 50 * TRX - (await on.tron.account(ME)).sun == quote["worst_sun"]
+        assert await on.usdt(ME) == USDT
