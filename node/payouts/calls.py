@@ -347,6 +347,7 @@ class PrepareBatchResult(TypedDict):
     held: list[PaymentHeld]
     frozen: Annotated[list[Hex], "Accounts that are left out because USDT has frozen their payout address."]
     sun: Annotated[int, "The most that the batch burns at the current prices, in millionths of a TRX."]
+    worst_sun: Annotated[int, "What it burns if all of its calls exceed TRON's CPU limit."]
 
 
 PREPARE_BATCH: Final = DaemonCall(
@@ -486,6 +487,7 @@ class SendBatchResult(TypedDict):
     transactions: Annotated[list[BatchTransaction], "Empty if the call did not wait."]
     left: NotRequired[Annotated[list[RouterBalance], "What stays in the routers afterwards, if TRON could be asked."]]
     sun: NotRequired[Annotated[int, "With `look`: the most that the batch burns, in millionths of a TRX."]]
+    worst_sun: NotRequired[Annotated[int, "With `look`: what it burns if all of its calls exceed TRON's CPU limit."]]
 
 
 SEND_BATCH: Final = DaemonCall(

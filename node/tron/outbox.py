@@ -105,6 +105,8 @@ class TronOutbox:
         self.look_s = look_s
         self._rows: dict[Key, TronOutboxEntry] = {}
         self._changed = trio.Event()
+        self._putting = trio.Lock()
+        """Lets the second of two simultaneous commands see the first one's transactions."""
         self._wake = trio.Event()
         self._due = deque[Key]()
         """The keys that are to be broadcast."""
@@ -134,6 +136,10 @@ class TronOutbox:
         Raises AlreadySentError if a different one under the same key can still take effect, and MalformedError for one
         without a valid signature.
         """
+        async with self._putting:
+            await self._put(wanted)
+
+    async def _put(self, wanted: Mapping[Key, SignedTransaction]) -> None:
         rows = dict[Key, TronOutboxEntry]()
         ops = list[Put]()
         for key, signed in wanted.items():

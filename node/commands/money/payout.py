@@ -76,7 +76,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"Wrote {out}: {format_count(len(batch.payments), 'payment')} for payout period {args.month}, "
         f"to be sent by {format_time(batch.expires)}."
     )
-    console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
+    console.say(_describe_cost(made["sun"], made["worst_sun"]))
     console.say(f"  For that, {format_amount(batch.fee)} USDT is deducted from each payment.")
     for account in made["frozen"]:
         console.say(f"  {_tron(account)} is left out: USDT has frozen its payout address, so it must set another one.")
@@ -264,8 +264,15 @@ def _describe_sending(file: BatchFile, home: Home, *, with_cost: bool) -> Iterat
     )
     if with_cost:
         with memory_file(pack(file)) as fd:
-            sun = ask(home.path, SEND_BATCH, SendBatchArguments(look=True), fd=fd)["sun"]
-        yield f"  Sending them burns up to {format_amount(sun)} of the treasury's TRX."
+            cost = ask(home.path, SEND_BATCH, SendBatchArguments(look=True), fd=fd)
+        yield _describe_cost(cost["sun"], cost["worst_sun"])
+
+
+def _describe_cost(sun: int, worst_sun: int) -> str:
+    return (
+        f"  Sending them burns up to {format_amount(sun)} of the treasury's TRX at today's prices, "
+        f"and up to {format_amount(worst_sun)} if the calls exceed TRON's CPU limit."
+    )
 
 
 def _tron(account: str) -> str:

@@ -162,6 +162,7 @@ class BatchApi:
             "frozen": [payment.account.hex() for payment in made.frozen],
             "held": [{"account": format_address(one.account), "reason": one.reason} for one in made.held],
             "sun": made.sun,
+            "worst_sun": made.worst_sun,
         }
 
     def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
@@ -194,7 +195,8 @@ class BatchApi:
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         await self._preparing.review(file, is_approved=True)  # the sender verifies the signatures
         if request.args.get("look"):
-            return {"month": file.batch.month, "transactions": [], "sun": await self._disbursing.cost(file)}
+            cost = await self._disbursing.cost(file)
+            return {"month": file.batch.month, "transactions": [], "sun": cost.sun, "worst_sun": cost.worst_sun}
         if request.args.get("wait") is False:
             await self._disbursing.enqueue(file)
             return {"month": file.batch.month, "transactions": []}

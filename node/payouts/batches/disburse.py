@@ -100,9 +100,9 @@ class PayoutSender:
             if path.exists():  # TRON rejected something, or the caller went away with Ctrl-C; `run` sends the rest
                 self._stirred.set()
 
-    async def cost(self, file: batch.BatchFile) -> int:
-        """Check a batch as `send` does, without sending it; return the most that it burns, in sun."""
-        return (await self._clear(file))[1].sun
+    async def cost(self, file: batch.BatchFile) -> BatchClearance:
+        """Check a batch as `send` does, without sending it; return what it would burn."""
+        return (await self._clear(file))[1]
 
     async def enqueue(self, file: batch.BatchFile) -> None:
         """Check a batch and queue it for `run` to send. Raises CheckFailedError or UnavailableError."""

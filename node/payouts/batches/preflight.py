@@ -39,6 +39,8 @@ class BatchClearance(NamedTuple):
     """The payments that would fail and must be left out, as a map from transaction ID to the reason."""
     funded: frozenset[Address] = frozenset()
     """The routers that hold enough without this batch's transfer, such as after that of another batch."""
+    worst_sun: int = 0
+    """What the transactions burn if all of them exceed TRON's CPU limit."""
 
 
 class BatchChecker:
@@ -112,7 +114,8 @@ class BatchChecker:
         if (needed := costs.needed_limit(payments)) > batch.fee_limit:
             raise CheckFailedError(_over_limit(needed, batch))
         sun = costs.check_affordable(list(funding), payments)
-        return BatchClearance(sun, elsewhere, withheld, frozenset(offered.keys() - funding.keys()))
+        worst_sun = costs.worst_case(list(funding), payments, batch.fee_limit)
+        return BatchClearance(sun, elsewhere, withheld, frozenset(offered.keys() - funding.keys()), worst_sun)
 
     async def simulate(self, batch: PayrollBatch, orders: Sequence[PayrollOrder]) -> dict[Digest, str]:
         """Simulate each payment through its funded router; return why some would fail, by transaction ID."""

@@ -69,6 +69,8 @@ class PreparedBatch(NamedTuple):
     """The most that the batch burns at the current prices."""
     held: tuple[HeldPayment, ...] = ()
     """The payments that are left for later because of their recipients' requests."""
+    worst_sun: int = 0
+    """What the batch burns if all of its calls exceed TRON's CPU limit."""
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -125,11 +127,12 @@ class BatchBuilder:
         for is_worker, router in states.items():
             wanted = sum(net(batch, payment) for payment in payable if payment.is_worker is is_worker)
             shortfalls[router.address] = max(0, wanted - holders[router.address].balance)
-        sun = costs.check_affordable([router for router, amount in shortfalls.items() if amount], payable)
+        funded = [router for router, amount in shortfalls.items() if amount]
+        sun, worst_sun = costs.check_affordable(funded, payable), costs.worst_case(funded, payable, batch.fee_limit)
         check_funds(holders[self._payouts.treasury], sum(shortfalls.values()))
         to_router, to_kyc_router = shortfalls[self._payouts.router], shortfalls[self._payouts.kyc_router]
         batch = replace(batch, payments=payable, to_router=to_router, to_kyc_router=to_kyc_router)
-        return PreparedBatch(batch, later, too_large, frozen, sun, tuple(held))
+        return PreparedBatch(batch, later, too_large, frozen, sun, tuple(held), worst_sun)
 
     async def _unpaid(
         self, payroll: Payroll, period: int, wishes: Mapping[Address, PayoutAddress]

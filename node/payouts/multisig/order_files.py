@@ -15,6 +15,8 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.payouts.batches.kyc import kyc_hash
+from node.payouts.batches.kyc_list import clean_reference
+from node.payouts.calls import CONCEAL_KYC, KycHashes
 from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import read_transactions, write_transactions
 from node.payouts.multisig.treasury import check_is_signer
@@ -48,9 +50,10 @@ def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> or
     request = order_calls.TreasuryRequest(action="pay", month=period, account=account)
     if kyc is not None:
         check_treasury(home)
-        if not kyc.strip():
+        if not (reference := clean_reference(kyc)):
             raise UsageError("--kyc is empty: give your reference for the person's identity documents")
-        request["kyc"] = kyc_hash(network_of(home), parse(account), kyc.strip()).hex()
+        plain = kyc_hash(network_of(home), parse(account), reference)
+        (request["kyc"],) = ask(home.path, CONCEAL_KYC, KycHashes(hashes=[plain.hex()]))["hashes"]
     return request
 
 

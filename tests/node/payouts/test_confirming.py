@@ -100,7 +100,7 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
     async def quote(request: Request[SendBatchArguments]) -> SendBatchResult:
         os.close(request.take_fd())
         sent.extend([] if request.args.get("look") else [request.args])
-        return {"month": 3, "transactions": [], "sun": 42 * TRX}
+        return {"month": 3, "transactions": [], "sun": 42 * TRX, "worst_sun": 99 * TRX}
 
     signers, sent = [OTHER], []
 
@@ -139,7 +139,7 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
             assert len(sent) == sends
         nursery.cancel_scope.cancel()
     assert code == 1
-    for part in ("3 payments totalling 114 USDT", "burns up to 42 of", "Nothing was sent"):
+    for part in ("3 payments totalling 114 USDT", "burns up to 42 of", "up to 99 if", "Nothing was sent"):
         assert part in said
 
 

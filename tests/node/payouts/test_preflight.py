@@ -82,7 +82,8 @@ async def test_each_unmet_precondition_stops_the_batch_before_its_first_transact
         await stage.box.parameter("getEnergyFee", price)
 
         file = stage.signed(good, *SIGNERS[:2])
-        assert 0 < await post.cost(file) <= 45 * TRX
+        cost = await post.cost(file)
+        assert 0 < cost.sun <= 45 * TRX < cost.worst_sun
         assert not post.progress(file)
         assert {one.sent.state for one in await post.send(file)} == {OutcomeState.SOLID}
         assert not read_problems(tmp_path)

@@ -18,7 +18,9 @@ from node.control.server import ControlServer
 from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
 from node.log import EventLog
+from node.network_spec.membership import network_of
 from node.network_spec.payout_config import Payouts
+from node.payouts.batches.kyc import conceal, kyc_hash
 from node.payouts.batches.kyc_files import compliance_key
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.books.income import ignore_progress
@@ -261,6 +263,10 @@ async def test_holders_above_the_cap_are_paid_in_parts(tmp_path: Path, capfd: py
 
         assert "needs a KYC attestation" in await nodes.refusal(2, *worker)
         assert "needs a KYC attestation" in await nodes.refusal(0, *worker, "--kyc", "file 7")
+        await nodes.run(2, *worker, "--kyc", " file  7", "--out", "worker.order")
+        guessed, order = kyc_hash(network_of(nodes.homes[2]), WORKER, "file 7"), Path("worker.order").read_text()
+        assert conceal(NETWORK, bytes(32), guessed).hex() in order
+        assert guessed.hex() not in order
         await nodes.execute(*worker, "--kyc", "file 7", node=2)
         assert await stage.has(WORKER) == 700 * USDT
 

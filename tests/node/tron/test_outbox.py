@@ -176,6 +176,14 @@ async def test_pending_or_confirmed_transaction_cannot_be_replaced() -> None:
         await (await start_outbox(store, ledger)).put({key: other})
 
 
+async def test_two_commands_can_store_the_same_transaction_at_once() -> None:
+    box = await start_outbox(MemoryStore(), FlakyTron(Random(1), 0))
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(box.put, {(b"x",): transfer(0)})
+    assert await box.settle() == 1
+
+
 async def test_expired_transaction_can_be_replaced_and_is_remembered() -> None:
     ledger, store = FlakyTron(Random(1), 0), MemoryStore()
     box = await start_outbox(store, ledger)
