@@ -161,18 +161,24 @@ class PayoutSender:
                     "so no payment was made: prepare another batch"
                 )
             payments = {key: entry for key, entry in posted.items() if key not in funding}
-            known = {*clearance.elsewhere, *clearance.withheld}
-            fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
-            withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
-            refused = [order for order in fresh if txid(order.raw) in withheld]
-            made = {**clearance.elsewhere, **await self._paid_elsewhere(file, refused)}
-            withheld |= {name: "" for name, by in made.items() if by is PaidBy.BATCH}
+            withheld, made = await self._screen(file, payments, clearance)
             outcomes += await self._send_and_wait(payments, withheld, made, len(outcomes), report)
             outcomes = await self._explain(file, await self._credit_others(file, outcomes, made), withheld)
             path.unlink(missing_ok=True)
             unpaid = [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]
             self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
             return outcomes
+
+    async def _screen(
+        self, file: batch.BatchFile, payments: _Postings, clearance: BatchClearance
+    ) -> tuple[dict[Digest, str], dict[Digest, PaidBy]]:
+        """Simulate the funded payments; return those to leave out, with reasons, and those that others have made."""
+        known = {*clearance.elsewhere, *clearance.withheld}
+        fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
+        withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
+        refused = [order for order in fresh if txid(order.raw) in withheld]
+        made = {**clearance.elsewhere, **await self._paid_elsewhere(file, refused)}
+        return withheld | {name: "" for name, by in made.items() if by is PaidBy.BATCH}, made
 
     async def _simulate(self, file: batch.BatchFile, orders: Sequence[batch.PayrollOrder]) -> Mapping[Digest, str]:
         return {} if self._checker is None else await self._checker.simulate(file.batch, orders)

@@ -76,8 +76,7 @@ def read_kyc_list(text: str, name: str) -> KycList:
     """Parse a list with one account per row. An account is approved only if all its rows are. Raises UsageError."""
     headings, rows = _table(text, name)
     references = {column for column, heading in enumerate(headings) if _REFERENCE_HEADING.fullmatch(heading)}
-    statuses = {column for column, heading in enumerate(headings) if _STATUS_HEADING.fullmatch(heading)}
-    statuses |= {column for row in rows for column, cell in row.cells.items() if cell.casefold() == _APPROVED}
+    statuses = _status_columns(headings, rows)
     if not statuses and (doubt := _why_ambiguous(headings, references, rows)):
         raise UsageError(f"{name} does not say whom it approves, because it has no status column and {doubt}: {FORM}")
     kyc = KycList({}, {})
@@ -93,6 +92,12 @@ def read_kyc_list(text: str, name: str) -> KycList:
         elif row.account not in kyc.withheld:
             kyc.approved[row.account] = ", ".join(cited)
     return kyc
+
+
+def _status_columns(headings: Sequence[str], rows: Sequence[_Row]) -> set[int]:
+    """Return the columns that are headed as a status, or in which a row says `approved`."""
+    headed = {column for column, heading in enumerate(headings) if _STATUS_HEADING.fullmatch(heading)}
+    return headed | {column for row in rows for column, cell in row.cells.items() if cell.casefold() == _APPROVED}
 
 
 def _objection(status: str) -> str:

@@ -100,9 +100,8 @@ class BatchChecker:
                 funding.pop(router.address, None)
             expected = funding.get(router.address, 0) + incoming.get(router.address, 0)
             _check_router(router, amounts, holders[router.address].balance + expected)
-        if funding and (
-            others := sum(by is PaidBy.BATCH for by in elsewhere.values())
-        ):  # the router would get too much
+        others = [*elsewhere.values()].count(PaidBy.BATCH)
+        if funding and others:  # the router would get too much
             raise CheckFailedError(
                 f"{others} of these payments were already made by another batch: "
                 f"prepare payout period {batch.month} again for the rest"
