@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import trio
 
 from consensus.ids import NodeId
-from consensus.params import RULES_3, LeaderRule
+from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -16,6 +16,7 @@ from node.joining.enrolment import FetchedNetwork, join_network
 from node.network_spec import network_file
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
+from node.network_spec.parameters import DEFAULT_RULES
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
 from pipeline.clock import wall_ms
@@ -32,7 +33,7 @@ class FoundingRequest:
     leader_rule: LeaderRule = LeaderRule.SORTITION
     founders: tuple[NodeId, ...] = ()
     admission_bits: int | None = None
-    rules: int = RULES_3
+    rules: int = DEFAULT_RULES
     bootstrap: tuple[network_file.BootstrapNode, ...] = ()
 
 

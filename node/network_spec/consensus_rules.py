@@ -4,33 +4,20 @@ Values that the genesis does not specify follow from its mode. See docs/protocol
 node/network_spec/network_file.
 """
 
-from dataclasses import replace
-
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, genesis_state
 from consensus.members.registry import genesis_registry
-from consensus.params import DEVNET, EPOCHS_PER_DAY, MAINNET, RULES_1, Params, validate_params
+from consensus.params import RULES_1, Params, validate_params
 from consensus.signing import verify_as_is
 from node.chain.execution.genesis import ChainSpec, ContractSet
 from node.network_spec.network_file import Genesis, Mode, NetworkTerms
+from node.network_spec.parameters import params_in
 
 
 def params_of(genesis: Genesis) -> Params:
     """Return the consensus parameters of a network."""
-    timing = genesis.timing
-    usual = DEVNET if genesis.mode is Mode.DEVNET else MAINNET
-    return replace(
-        usual,
-        slot_ms=1_000 * timing.slot_s,
-        hour_slots=timing.hour_slots,
-        era_hours=timing.era_hours,
-        month_hours=timing.month_hours,
-        rank_ms=timing.rank_ms,
-        vote_ms=timing.vote_ms,
-        window_hours=EPOCHS_PER_DAY * timing.window_days,
-        leader_rule=genesis.leader_rule,
-    )
+    return params_in(genesis.timing, genesis.mode, genesis.leader_rule)
 
 
 def parameter_problem(genesis: Genesis) -> str | None:

@@ -1,5 +1,7 @@
 """A network specification as text for people: its summary, and its file with that summary as comments."""
 
+from dataclasses import fields
+
 from consensus.params import RULES_1
 from node.console import format_time
 from node.home.peer_names import ID_DIGITS
@@ -43,6 +45,8 @@ def describe_network(terms: NetworkTerms) -> list[str]:
         f"rules      {genesis.rules}" + "".join(f", and {rules} from era {era}" for rules, era in terms.adoptions),
         f"admission  2^{genesis.admission_bits} hashes",
     ]
+    optional = {field.name: getattr(timing, field.name) for field in fields(timing) if field.default is None}
+    lines += [f"parameter  {name} = {value}" for name, value in optional.items() if value is not None]
     if terms.amendment is not None:
         signers = ", ".join(node.hex()[:ID_DIGITS] for node in terms.signers)
         lines.append(f"amendment  {terms.amendment.sequence}, signed by the voters {signers}")

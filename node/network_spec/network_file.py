@@ -74,7 +74,7 @@ class Carrier(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The network's time constants (docs/protocol.md §1), and the days of work that count in leader election."""
+    """The consensus parameters as stored (docs/protocol.md §1). None stands for the default of the network's mode."""
 
     VERSION: ClassVar = 1
     slot_s: Annotated[int, Between(1, 3600)]
@@ -90,6 +90,11 @@ class Timing:
     """The time after the start of a slot at which voters vote."""
     window_days: Annotated[int, Between(1, 365)]
     """leaderWindowDays: the number of days for which work counts."""
+    cooldown_slots: Annotated[int | None, Added()] = None
+    report_slots: Annotated[int | None, Added()] = None
+    cap_mb: Annotated[int | None, Added()] = None
+    voter_hours: Annotated[int | None, Added()] = None
+    miss_hours: Annotated[int | None, Added()] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -451,7 +456,10 @@ def check_genesis(genesis: Genesis) -> None:
         (genesis.carrier is Carrier.TOR or devnet, "only a devnet may use loopback: it provides no anonymity"),
         (
             timing.rank_ms >= RANK_MS_MIN or devnet,
-            f"T (rank_ms) must be {RANK_MS_MIN} ms or more on a network over Tor",
+            (
+                f"T (rank_ms) is {timing.rank_ms} ms, but must be {RANK_MS_MIN} ms or more on a network over Tor: "
+                "use longer slots or a higher rank_ms, or --mode devnet"
+            ),
         ),
         (6 * timing.rank_ms < timing.vote_ms, "six times T (rank_ms) must be below vote_ms"),
         (3 * timing.vote_ms < 2 * slot_ms, "vote_ms must be below two thirds of a slot"),

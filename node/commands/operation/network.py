@@ -2,8 +2,7 @@
 
 import argparse
 import sys
-from collections.abc import Sequence
-from dataclasses import fields, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
@@ -32,18 +31,10 @@ from node.joining.enrolment import (
     remember_members,
 )
 from node.joining.revisions import install_revision, next_revision, write_revision
+from node.network_spec import parameters
 from node.network_spec.description import describe_network
 from node.network_spec.membership import current_payouts, joined_network, load
-from node.network_spec.network_file import (
-    TIMINGS,
-    Carrier,
-    Mode,
-    NetworkTerms,
-    Timing,
-    newer,
-    qr_text,
-    stages_of,
-)
+from node.network_spec.network_file import Carrier, Mode, NetworkTerms, newer, qr_text, stages_of
 from node.network_spec.stage_revisions import ledger_spans
 from node.tron.addresses import format_address
 from node.wallet.passphrases import public_node_id, unlock
@@ -62,12 +53,14 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     from node.joining.founding import FoundingRequest, create_network  # it loads the network stack
 
     mode = Mode[args.mode.upper()]
+    settings = {"leader_rule": LeaderRule[args.leader_rule.upper()].value, **dict(args.set or [])}
+    params = parameters.resolve(settings, parameters.defaults_of(mode))
     request = FoundingRequest(
         args.name,
         mode,
         Carrier[args.transport.upper()],
-        timing=_timing(TIMINGS[mode], args.set or []),
-        leader_rule=LeaderRule[args.leader_rule.upper()],
+        timing=parameters.timing_of(params, mode),
+        leader_rule=params.leader_rule,
         founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or ()),
         admission_bits=args.admission_bits,
         rules=args.rules,
@@ -125,14 +118,6 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
         console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
     _show(revision, console, {"out": str(out)})
     return DONE
-
-
-def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
-    names = [field.name for field in fields(Timing)]
-    for name, _ in changes:
-        if name not in names:
-            raise UsageError(f"{name} is not a network parameter: use one of {', '.join(names)}")
-    return replace(usual, **dict(changes))
 
 
 def open_source(source: str, home: Home, console: Console) -> FetchedNetwork:
@@ -252,7 +237,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
         console.say(f"  {line}")
     console.draw(lambda columns: _qr_code(signed, terms, columns))
     genesis = terms.genesis
-    timing = {field.name: getattr(genesis.timing, field.name) for field in fields(Timing)}
+    timing = asdict(genesis.timing) | asdict(parameters.params_in(genesis.timing, genesis.mode, genesis.leader_rule))
     bootstrap = [{"node": one.node, "addresses": list(one.addresses)} for one in terms.bootstrap_nodes]
     payouts = current_payouts(terms)
     result = {
@@ -276,7 +261,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }
-    console.result(result | timing | more)
+    console.result(timing | result | more)
 
 
 def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
@@ -353,7 +338,7 @@ def _define_create(parser: CommandParser) -> None:
         "--rules",
         type=int,
         choices=(RULES_1, RULES_2, RULES_3),
-        default=RULES_3,
+        default=parameters.DEFAULT_RULES,
         help="the version of the consensus rules; release 0.3.0 needs 2 or 1, and earlier ones 1 (default: 3)",
     )
     parser.add_argument(
@@ -367,7 +352,7 @@ def _define_create(parser: CommandParser) -> None:
         metavar="NAME=N",
         type=value_parsers.setting,
         action="append",
-        help="override a timing parameter, such as slot_s=60; can be repeated",
+        help=f"set a consensus parameter, such as slot_s=60; can be repeated. NAME is {', '.join(parameters.NAMES)}",
     )
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME.network)")
     _add_replicas_option(parser)
