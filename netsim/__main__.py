@@ -1,7 +1,7 @@
 """The commands of lucid-netsim. Their arguments are defined in netsim.arguments.
 
-Exit codes: 0 all invariants held, 1 an invariant was violated, 2 usage error or invalid fault plan, 3 temporary failure
-(interrupted, or output not writable), 4 internal error.
+Exit codes: 0 all invariants held, 1 an invariant was violated or the run is inconclusive, 2 usage error or invalid
+fault plan, 3 temporary failure (interrupted, or output not writable), 4 internal error.
 """
 
 import argparse
@@ -11,7 +11,8 @@ import shlex
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -23,7 +24,7 @@ from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.consensus.safety import run_clubs
 from netsim.engine import replay as tape
-from netsim.engine.checks import Broken, FaultsTook
+from netsim.engine.checks import NO_EFFECT, Broken, FaultsTook
 from netsim.engine.faults import (
     InvalidPlanError,
     Plan,
@@ -35,15 +36,16 @@ from netsim.engine.faults import (
 from netsim.engine.replay import Recipe
 from netsim.replicas.durability import InvalidOptionsError
 from netsim.replicas.holder import Arrive, Enter, Strike
-from netsim.results import batch, batch_comparison, comparison, page
+from netsim.results import batch, batch_comparison, comparison, page, sweep
 from netsim.results import comparison_page as beside
 from netsim.results.animation import Animation
 from netsim.results.lines import format_with_table, lines_of
 from netsim.results.live import overwrite
 from netsim.results.png import can_draw
 from netsim.results.run import Run, write
+from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
-from netsim.scenarios import from_file, recipe
+from netsim.scenarios import describe_plan, from_file, recipe
 from node.console import Console
 from node.exits import UNAVAILABLE, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
@@ -57,7 +59,7 @@ BROKE = 1
 COMMAND_TYPES: Final = (Append, FindNode, FindProviders, Provide, LogName, Place, Enter, Registrant, Strike, Arrive)
 """The command types that scenarios issue, and that a replay file may therefore contain."""
 INEFFECTIVE_FAULT: Final = (
-    "a planned fault had no effect: check its times, which are milliseconds from the start, "
+    "a planned fault had no effect: check its times, which are milliseconds from the start unless they have a unit, "
     "and that its nodes are running by then"
 )
 
@@ -83,38 +85,58 @@ def run(args: argparse.Namespace) -> int:
         raise UnknownScenarioError(
             "run requires a SCENARIO: choose one from `lucid-netsim list`, or use --example to print a scenario file"
         )
-    base, settings, more, what = _read_run(args)
+    base, settings, more, recipe_with = _read_run(args)
+    out = Path(args.out) if args.out else None
+    if (swept := sweep.find(settings)) is not None and not args.plan:
+        for value in swept.values:  # report an invalid value before the first run
+            KINDS[base.kind].stage(recipe_with(settings | {swept.option: str(value)}), (), Instrumentation())
+        return _run_sweep(args, swept, out)
+    what = recipe_with(settings)
     for fault in late_faults(more, what.duration_ms):
         Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
-    out = Path(args.out) if args.out else None
+    if args.plan:
+        plan = describe_plan(what)
+        lines = [", ".join(f"{key} = {value}" for key, value in fault.items()) for fault in plan["faults"]]
+        _print(plan, lines or ["the run has no faults"], as_json=args.json)
+        return HELD
     command = _command(args.scenario, what, settings)
+    kind = KINDS[base.kind]
+    if args.seeds:
+        kind.stage(what, (), Instrumentation())  # report invalid options as a usage error
     if out is not None:
         _check_output_directory(out, None if args.seeds else command)
         _writable(out)
     if args.seeds:
         return _run_seeds(args, out)
-    kind = KINDS[base.kind]
     scrutiny = Instrumentation(args.real_signatures, counts_cpu=out is not None)
     made, numbers, interrupted = _run_and_report(what, command, out, scrutiny, as_lines=args.progress)
-    _print_result(numbers, lines_of(kind.report.summarize(numbers)), out, as_json=args.json)
+    summary = [*kind.report.summarize(numbers), *describe_evidence(numbers)]
+    _print_result(numbers, lines_of(summary), out, as_json=args.json)
     if interrupted:
         return UNAVAILABLE
     if more.faults and numbers["broken"] and numbers["broken"]["check"] == FaultsTook.__name__:
         Console().warn(INEFFECTIVE_FAULT)
-    if numbers["broken"] and kind.leaves_tape:
+    if kind.leaves_tape and made.broken:
         _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
     return BROKE if numbers["broken"] else HELD
 
 
-def _read_run(args: argparse.Namespace) -> tuple[Scenario, dict[str, str], Plan, Recipe]:
-    """Return the scenario, its settings, the extra faults and the recipe. The command line overrides the file."""
+def _read_run(args: argparse.Namespace) -> tuple[Scenario, dict[str, str], Plan, Callable[[Mapping[str, str]], Recipe]]:
+    """Return the scenario, its settings, the extra faults, and a function that builds the recipe for any settings.
+
+    The command line overrides the file.
+    """
     base, table, more = _load_scenario(args.scenario)
-    settings = _network_options(base, args.network, table.get("network"), Path(args.scenario).parent)
-    settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
+    # A devnet takes the parameters of any scenario from a network file.
+    network = None if args.plan and not KINDS[base.kind].has_slots else args.network
+    settings = _network_options(base, network, table.get("network"), Path(args.scenario).parent)
+    for key, value in (*table.get("options", {}).items(), *args.option):
+        settings.pop(key, None)  # the last setting must also come after its aliases
+        settings[key] = str(value)
     nodes = args.nodes or int(table.get("nodes", base.nodes))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
-    return base, settings, more, recipe(base, nodes, seed, minutes, settings, more)
+    return base, settings, more, lambda options: recipe(base, nodes, seed, minutes, options, more)
 
 
 def _run_and_report(
@@ -129,10 +151,10 @@ def _run_and_report(
     seen = Animation(made, kind.travels, what.duration_ms) if out is not None and kind.travels is not None else None
     wall, cpu, interrupted = perform(made, what, as_lines=as_lines)
     run_info = Run(what, wall, cpu, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000, interrupted, command)
-    if out is None:
-        return made, kind.report.result(made, run_info), interrupted
-    numbers = write(out, kind.report, made, run_info)
-    page.write(out, numbers, None if seen is None else seen.to_json())
+    numbers = kind.result(made, run_info)
+    if out is not None:
+        write(out, kind.report, made, run_info, numbers)
+        page.write(out, numbers, None if seen is None else seen.to_json())
     return made, numbers, interrupted
 
 
@@ -152,29 +174,64 @@ def _network_options(base: Scenario, asked: str | None, written: str | None, bes
     return {key: str(value) for key, value in options.items()}
 
 
-def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
-    """Run a scenario with several seeds in parallel (`lucid-netsim run --seeds`)."""
+def _play_seeds(args: argparse.Namespace, out: Path | None, swept: Mapping[str, int]) -> dict[str, Any]:
+    """Run each seed with the command's arguments and a sweep's value. Write the batch's report and return its data."""
     words = [args.scenario, *(["--nodes", str(args.nodes)] if args.nodes else [])]
     words += ["--minutes", str(args.minutes)] if args.minutes else []
     words += ["--network", args.network] if args.network else []
-    words += [word for key, value in args.option for word in ("--option", f"{key}={value}")]
+    words += [word for key, value in (*args.option, *swept.items()) for word in ("--option", f"{key}={value}")]
     words += ["--real-signatures"] if args.real_signatures else []
-    first = 1 if args.seed is None else args.seed
-    played = batch.play(words, range(first, first + args.seeds), args.jobs or batch.cores(), out, _show_batch_progress)
+    first = int(_load_scenario(args.scenario)[1].get("seed", 1)) if args.seed is None else args.seed
+    progress = partial(_show_batch_progress, part="".join(f"{key}={value}: " for key, value in swept.items()))
+    played = batch.play(words, range(first, first + (args.seeds or 1)), args.jobs or batch.cores(), out, progress)
     if not played.results:
         raise KeyboardInterrupt
     numbers = batch.merge_results(played)
     if out is not None:
         (out / batch.FILE).write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n")
         page.write(out, numbers)
+    return numbers
+
+
+def _exit_code(numbers: Mapping[str, Any]) -> int:
+    return UNAVAILABLE if numbers["partial"] else HELD if numbers["ok"] else BROKE
+
+
+def _run_sweep(args: argparse.Namespace, swept: sweep.Sweep, out: Path | None) -> int:
+    """Run a scenario with each value of an option (`lucid-netsim run --option KEY=A,B,C`)."""
+    if out is not None:
+        _check_output_directory(out, sweep.FILE)
+        _writable(out)
+    batches: list[dict[str, Any]] = []
+    with suppress(KeyboardInterrupt):
+        for value in swept.values:
+            batches.append(_play_seeds(args, out and sweep.folder(out, swept, value), {swept.option: value}))
+            if batches[-1]["partial"]:
+                break
+    if not batches:
+        raise KeyboardInterrupt
+    numbers = sweep.merge(swept, batches)
+    lines = sweep.format_summary(numbers)
+    if out is None:
+        lines.append("  use --out DIR for charts of these metrics")
+    else:
+        sweep.write(out, numbers)
+    _print_result(numbers, lines, out, as_json=args.json)
+    return _exit_code(numbers)
+
+
+def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
+    """Run a scenario with several seeds in parallel (`lucid-netsim run --seeds`)."""
+    numbers = _play_seeds(args, out, {})
     _print_result(numbers, batch.format_summary(numbers), out, as_json=args.json)
-    for result in played.results:
-        if (broken := result.get("broken")) is not None:
+    for result in numbers["runs"]:
+        if str(result["seed"]) in numbers["broken"]:
+            broken = result["broken"]
             folder = Path() if out is None else batch.folder(out, result["seed"])
             path = _tape_in(folder, result["scenario"], result["seed"])
             kept = f" To reproduce: lucid-netsim replay {path}" if path.exists() else ""
             Console().warn(f"seed {result['seed']}: {broken['check']}: {broken['sentence']}.{kept}")
-    return UNAVAILABLE if played.partial else HELD if played.ok else BROKE
+    return _exit_code(numbers)
 
 
 def _show_batch_progress(done: float, of: int, part: str = "") -> None:
@@ -204,14 +261,14 @@ def _load_scenario(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
 def _check_output_directory(folder: Path, command: str | None) -> None:
     """Raise an error if a directory holds another run's report, whose files could be mistaken for this run's.
 
-    `command` is None for a run with several seeds.
+    `command` is None for a run with several seeds, and the name of its result file for a sweep.
     """
     kept = folder / "result.json"
     if command is None:
         taken = kept.exists()
     else:
         taken = (folder / batch.FILE).exists() or (kept.exists() and comparison.read(kept).get("command") != command)
-    if taken:
+    if taken or (command != sweep.FILE and (folder / sweep.FILE).exists()):
         raise UnknownScenarioError(
             f"{folder} contains the report of another run: choose another directory, or remove it first"
         )
@@ -242,6 +299,8 @@ def _save_replay(what: Recipe, broken: Broken, digest: str, folder: Path, *, shr
 
 
 def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
+    if command := numbers.get("network_create"):
+        lines = [*lines, f"  {page.TESTNET}: {command}"]
     if out is not None:
         lines = [*lines, f"  report: {out / page.NAME}", *_png_note()]
     _print(numbers, lines, as_json=as_json)
@@ -294,7 +353,10 @@ def compare(args: argparse.Namespace) -> int:
         rows = {row.name: {name: getattr(row, name) for name in names} for row in laid.rows}
         for row in rows.values():
             row |= {side: row[side]._asdict() for side in "ab"}
-        result, (summary, table) = {**laid._asdict(), "rows": rows}, batch_comparison.summarize(laid)
+        result, (summary, table) = (
+            {**laid._asdict(), "rows": rows, "verdict": laid.verdict},
+            batch_comparison.summarize(laid),
+        )
     else:
         compared = comparison.compare(a, b)
         figures = {figure.name: {"a": figure.a, "b": figure.b, "ratio": figure.ratio} for figure in compared.figures}
@@ -335,11 +397,14 @@ def hunt(args: argparse.Namespace) -> int:
     """Fuzz with random simulations (`lucid-netsim hunt`). The exit code is 1 if an invariant was violated."""
     out = Path(args.out)
     counts = Counter[str]()
+    without_effect = []
     spent = time.monotonic()
     _writable(out)
 
     def report_result(prey: fuzz.FuzzResult) -> None:
         counts[prey.recipe.scenario] += 1
+        if prey.broken is not None and prey.broken.check in NO_EFFECT:
+            without_effect.append(prey.world)
         overwrite(f"{sum(counts.values())} simulations, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
             Console().warn(
@@ -366,6 +431,7 @@ def hunt(args: argparse.Namespace) -> int:
         "seed": args.seed,
         "worlds": sum(counts.values()),
         "scenarios": dict(sorted(counts.items())),
+        "inconclusive": len(without_effect),
         "broken": tapes,
     }
     if args.json:
@@ -373,7 +439,7 @@ def hunt(args: argparse.Namespace) -> int:
     else:
         Console().say(
             f"{result['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
-            f"{len(failures)} failed"
+            f"{len(failures)} failed, {len(without_effect)} inconclusive because a fault had no effect"
         )
     return BROKE if failures else HELD
 
@@ -431,7 +497,7 @@ def explain(args: argparse.Namespace) -> int:
 
 
 def what_if(args: argparse.Namespace) -> int:
-    """Forecast a described network (`lucid-netsim what-if`). The exit code is 1 if any run violated an invariant."""
+    """Forecast a described network (`lucid-netsim what-if`). The exit code is 1 for a violation or too few samples."""
     if args.example:
         Console().print_document(whatif.example())
         return HELD

@@ -12,6 +12,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "run": (
         "run bootstrap --nodes 20 --minutes 20 --out report",
         "run churn --seeds 8 --option rate=50",
+        "run churn --nodes 20 --option rate=5,20,50 --out sweep",
         "run churn --example > mine.toml",
     ),
     "explain": ("explain gossip-cold-boot",),
@@ -63,8 +64,8 @@ def parser(does: Handlers) -> argparse.ArgumentParser:
             "The same seed always produces the same run."
         ),
         epilog=(
-            "Exit codes: 0 all invariants held; 1 an invariant was violated; 2 usage error or invalid fault plan; "
-            "3 temporary failure; 4 internal error."
+            "Exit codes: 0 all invariants held; 1 an invariant was violated, or the run is inconclusive; "
+            "2 usage error or invalid fault plan; 3 temporary failure; 4 internal error."
         ),
     )
     commands = top.add_subparsers(metavar="COMMAND", required=True)
@@ -105,6 +106,9 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         help="print a scenario file based on SCENARIO instead of running it",
     )
     command.add_argument(
+        "--plan", action="store_true", help="print the run's faults, with random ones drawn, instead of running it"
+    )
+    command.add_argument(
         "--network",
         metavar="FILE",
         help="use the consensus parameters and rules of this network file (default: mainnet's parameters)",
@@ -128,7 +132,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         action="append",
         default=[],
         metavar="KEY=N",
-        help="set a scenario option; can be repeated",
+        help="set a scenario option; can be repeated. One option can list values to sweep, such as rate=5,20,50",
     )
     command.add_argument(
         "--out",

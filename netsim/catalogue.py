@@ -10,13 +10,14 @@ from random import Random
 from typing import Final
 
 from consensus.errors import LucidError
-from consensus.params import MAINNET, RULES_1, RULES_2
+from consensus.params import MAINNET
 from consensus.signing import KeyPair
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
 from netsim.peers import adversaries
 from netsim.peers.desktops import Desktops
 from netsim.peers.metrics import OverlayMetrics
+from node.network_spec.parameters import DEFAULT_RULES
 from node.value_parsers import suggest
 
 MINUTE: Final = 60_000
@@ -29,6 +30,21 @@ Options = Mapping[str, int]
 
 class UnknownScenarioError(LucidError):
     """A scenario or option does not exist or is invalid. The message lists the valid choices."""
+
+
+def count_share(nodes: int, name: str, share: int, per: int = 100) -> int:
+    """Return the nodes that the option `name` selects. Raise UnknownScenarioError if it rounds down to none."""
+    if 0 < nodes * share < per:
+        raise UnknownScenarioError(
+            f"{share} {'per cent' if per == 100 else f'per {per:,}'} of {nodes} nodes is less than one node: "
+            f"increase {name} to {-(-per // nodes)} or more (--option {name}={-(-per // nodes)}), or add nodes"
+        )
+    return nodes * share // per
+
+
+def _circuits(options: Options) -> LinkModel:
+    """Return the Tor link model with the chosen latency."""
+    return replace(TOR, latency_ms=options.get("latency_ms", TOR.latency_ms))
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +67,34 @@ class Scenario:
     """The adversary type. The option `adversaries` sets their number per 1,000 nodes. None is a bootstrap node."""
     is_aimed: bool = False
     """Whether the adversaries search for keys whose IDs are close to one honest node or content key."""
-    links: Callable[[Options], LinkModel] = lambda _options: TOR
+    links: Callable[[Options], LinkModel] = _circuits
     """Returns the link model for the given options."""
     nodes: int = 100
     """The default number of nodes."""
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        """The events without which the scenario tests nothing, besides those that netsim.subjects derives."""
+        return tuple(event for event, names in _NEEDED_BY.items() if self.name in names)
+
+
+_NEEDED_BY: Final = {
+    "crashes": (
+        *("churn", "bootstrap-gone", "agree-dead", "agree-attrition", "agree-churn"),
+        *("club-nights", "club-founder-leaves"),
+    ),
+    "restarts": ("bootstrap-gone",),
+    "cuts": ("partition", "agree-partition"),
+    "clock steps": ("agree-skew", "club-clocks"),
+    "slow links": ("agree-slow",),
+    "leaders killed": ("agree-leaderless",),
+    "dishonest witness checks": ("poot-collude",),
+    "wash sessions": ("poot-wash",),
+    "censoring blocks": ("poot-censor",),
+    "false storage claims": ("poot-overclaim",),
+    "idle slots": ("poot-preempt",),
+    "first ranks given up": ("poot-withhold",),
+}
 
 
 def keys_of(seed: int, number: int) -> KeyPair:
@@ -97,7 +137,8 @@ def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
 
 def _datagrams(options: Options) -> LinkModel:
     """Return the Tor link model with frames treated as unreliable datagrams."""
-    return replace(LOSSY, loss=options["loss"], doubled=options["doubled"], overtaken=options["overtaken"])
+    links = replace(LOSSY, latency_ms=_circuits(options).latency_ms)
+    return replace(links, loss=options["loss"], doubled=options["doubled"], overtaken=options["overtaken"])
 
 
 def _partition(nodes: int, options: Options) -> tuple[Fault, ...]:
@@ -107,7 +148,7 @@ def _partition(nodes: int, options: Options) -> tuple[Fault, ...]:
     one = tuple(range(half))
     other = tuple(range(half, nodes))
     span = options["cut_min"] * MINUTE
-    return (Cut("east", begin, one, other, span), Cut("west", begin, other, one, span))
+    return (Cut("east", begin, one, other, span), Cut("west", begin, other, one, span)) if span else ()
 
 
 def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
@@ -120,7 +161,7 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
     seeds = min(SEEDS, nodes - 1)
     gone = Gone(tuple(range(seeds)), begin)
     others = nodes - seeds
-    count = others * min(options["share"], 100) // 100
+    count = count_share(others, "share", min(options["share"], 100))
     again = (
         Crash(seeds + others * turn // count, begin + 5 * MINUTE + MINUTE * turn // count, 2 * MINUTE)
         for turn in range(count)
@@ -147,6 +188,10 @@ def _content_lookups(measures: OverlayMetrics, until: int, options: Options) -> 
 
 def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule lookups, messages from the bootstrap nodes, and shared desktops between the other nodes."""
+    if len(measures.world.nodes) < SEEDS + 2:
+        raise UnknownScenarioError(
+            f"the {SEEDS} bootstrap nodes share no desktops, and a host needs a guest: use --nodes {SEEDS + 2} or more"
+        )
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start), senders=[*range(SEEDS)])
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
@@ -155,11 +200,11 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
     measures.desktops = desktops
 
 
-_COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200}
+_COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200, "latency_ms": TOR.latency_ms}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
-_AGREE: Final = {"rules": RULES_1, "adoption_era": 0}
-_ECONOMY: Final = {"sessions": 60, **_AGREE}
-_CLUB: Final = {"rules": RULES_2, "adoption_era": 0}
+_RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0}
+_AGREE: Final = {"latency_ms": TOR.latency_ms, **_RULES}
+_ECONOMY: Final = {"sessions": 60, **_RULES}
 _SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6}
 """The shortest epochs and eras, so that voters change within a short run."""
 
@@ -206,7 +251,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             "burst",
             "500 messages within a second",
             25,
-            {"join_s": 60, "messages": 500, "burst_ms": 1000},
+            {"join_s": 60, "messages": 500, "burst_ms": 1000, "latency_ms": TOR.latency_ms},
             _nothing,
             _burst,
         ),
@@ -360,7 +405,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, 12 * 60, {**options, **_AGREE}, _nothing, _no_work, settle_min=0, kind="agreement")
+            Scenario(name, shows, 12 * 60, {**_AGREE, **options}, _nothing, _no_work, settle_min=0, kind="agreement")
             for name, shows, options in (
                 ("agree-steady", "consensus in which every node votes", {}),
                 (
@@ -376,7 +421,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                 (
                     "agree-churn",
                     "every node, except the founder under rules 1, is offline for `down` per cent of the time",
-                    {"down": 10, "latency_ms": 0, "rank_ms": MAINNET.rank_ms, "rule": int(MAINNET.leader_rule)},
+                    {"down": 10, "rank_ms": MAINNET.rank_ms, "rule": int(MAINNET.leader_rule)},
                 ),
                 (
                     "agree-skew",
@@ -398,7 +443,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         *(
             Scenario(
-                name, shows, 60 * hours, {**options, **_CLUB}, _nothing, _no_work, 0, kind="agreement", nodes=nodes
+                name, shows, 60 * hours, {**_AGREE, **options}, _nothing, _no_work, 0, kind="agreement", nodes=nodes
             )
             for name, shows, nodes, hours, options in (
                 (

@@ -8,8 +8,9 @@ from dataclasses import Field, asdict, fields
 from typing import Any, Final
 
 from netsim.catalogue import Scenario
-from netsim.network_rules import RULES, params_from_options
+from netsim.network_rules import params_from_options
 from netsim.scenario_kinds import KINDS
+from node.network_spec.parameters import ALIASES, PARAMETERS
 
 OPTIONS: Final[Mapping[str, str]] = {
     "admitted": "number of newcomers that the voters admit",
@@ -58,8 +59,7 @@ OPTIONS: Final[Mapping[str, str]] = {
     "reports": "1: nodes report their work, so leaders are elected by it; 0: no reports",
     "rot": "replicas per 10,000 that are damaged each year",
     "repair_h": "hours without a passed challenge before a storage node is replaced",
-    "rank_ms": "slot timeout: ms until the next rank may publish",
-    "rule": "leader rule: 1 sortition, 2 rank, 3 bands",
+    "rule": PARAMETERS["leader_rule"],
     "rules": "version of the consensus rules, 1, 2 or 3",
     "rules_3_era": "era in which a network under earlier rules adopts rules 3 (0: never)",
     "sessions": "sessions closed per epoch and 100 nodes",
@@ -79,7 +79,6 @@ OPTIONS: Final[Mapping[str, str]] = {
 }
 
 MEANS_IN: Final[Mapping[str, Mapping[str, str]]] = {
-    "agree-churn": {"latency_ms": "median one-way latency in ms (0: 250, as in the other consensus scenarios)"},
     "agree-partition": {
         "share": "percentage of nodes that are cut off",
         "times": "number of intervals in which they are cut off",
@@ -98,7 +97,14 @@ def describe_option(scenario: Scenario, option: str) -> str:
     """Return the description of an option in a scenario."""
     own = MEANS_IN.get(scenario.name, {})
     kind = KINDS[scenario.kind].means
-    return own.get(option) or kind.get(option) or OPTIONS.get(option) or RULES[option]
+    return own.get(option) or kind.get(option) or OPTIONS.get(option) or _describe_parameter(option)
+
+
+def _describe_parameter(name: str) -> str:
+    if name not in ALIASES:
+        return PARAMETERS[name]
+    parameter, factor = ALIASES[name]
+    return f"the parameter {parameter}" + (f", divided by {factor:,}" if factor > 1 else "")
 
 
 def example(scenario: Scenario) -> str:
@@ -116,7 +122,8 @@ def example(scenario: Scenario) -> str:
     if faults := KINDS[scenario.kind].faults:
         lines += [
             "",
-            "# Faults: uncomment a table to use it, and repeat it as needed. Times are in ms from the start.",
+            "# Faults: uncomment a table to use it, and repeat it as needed.",
+            '# Times count from the start. Write them as "90s", "4m" or "1h30m", or as a number of milliseconds.',
         ]
         for name, kind in faults.items():
             lines += ["", f"# {(kind.__doc__ or '').splitlines()[0]}", f"# [[faults.{name}]]"]
@@ -125,8 +132,8 @@ def example(scenario: Scenario) -> str:
 
 
 _SAMPLES: Final[Mapping[str, str]] = {
-    "at": "600000",
-    "until": "900000",
+    "at": '"10m"',
+    "until": '"15m"',
     "name": '"west"',
     "torn": '"half"',
     "node": "3",
@@ -134,13 +141,13 @@ _SAMPLES: Final[Mapping[str, str]] = {
     "sources": "[0, 1]",
     "targets": "[2, 3]",
     "share": "300",
-    "delta_ms": "-5000",
+    "delta_ms": '"-5s"',
     "ppm": "100",
 }
 
 
 def _sample(field: Field[Any]) -> str:
-    return _SAMPLES.get(field.name, "60000")
+    return _SAMPLES.get(field.name, '"1m"')
 
 
 def describe_scenario(scenario: Scenario) -> dict[str, Any]:
@@ -167,7 +174,7 @@ def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
     usual = asdict(params_from_options({}))
     return {
         name: {"default": int(usual[name]), "means": describe_option(scenario, name)}
-        for name in RULES
+        for name in PARAMETERS
         if name not in scenario.options and not (name == "leader_rule" and "rule" in scenario.options)
     }
 

@@ -13,16 +13,17 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
+from consensus.params import RULES_1, RULES_3
 from netsim.catalogue import MINUTE
 from netsim.engine import fault_types, replay
-from netsim.engine.checks import Broken
+from netsim.engine.checks import NO_EFFECT, Broken
 from netsim.engine.faults import Plan, validate_plan
 from netsim.engine.replay import Build, Recipe
 from netsim.engine.seeds import derive
 from netsim.scenarios import named, recipe
 
 SHRINK_RUNS: Final = 40
-VACUOUS: Final = frozenset({"FaultsTook", "LinksTook", "LiesTold", "AttackTook", "Filled"})
+VACUOUS: Final = NO_EFFECT | {"Filled"}
 """Checks whose failure is not a bug: the intended faults did not occur, or faults reduced the share of filled slots."""
 FAULTS_MAX: Final = 12
 HOUR_MS: Final = 60 * MINUTE
@@ -64,10 +65,10 @@ FUZZ_TARGETS: Final = (
             ("overtaken", (0, 300)),
         ),
     ),
-    FuzzTarget("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
-    FuzzTarget("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
+    FuzzTarget("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (125, 300)))),
+    FuzzTarget("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (125, 300)))),
     FuzzTarget("agree-steady", (3, 9), 10 * 60, quiet_ms=AGREEING, torn=("",)),
-    FuzzTarget("agree-equivocate", (5, 9), 10 * 60, (("crooked", (10, 30)),), ()),
+    FuzzTarget("agree-equivocate", (5, 9), 10 * 60, (("crooked", (20, 30)),), ()),
     FuzzTarget(
         "agree-partition", (4, 9), 12 * 60, (("share", (26, 45)), ("times", (1, 4))), quiet_ms=AGREEING, torn=("",)
     ),
@@ -112,6 +113,8 @@ def random_recipe(seed: int, number: int) -> Recipe:
     ground = rng.choice(FUZZ_TARGETS)
     nodes = rng.randint(*ground.nodes)
     options = {name: str(rng.randint(*span)) for name, span in ground.options}
+    if "rules" in named(ground.scenario).options:
+        options["rules"] = str(RULES_1 + number % RULES_3)
     plain = recipe(named(ground.scenario), nodes, rng.randrange(1 << 32), ground.minutes, options, Plan())
     if not ground.faults:
         return plain

@@ -2,46 +2,27 @@
 
     network file ──→ recipe options (slot_ms = 60000, …) ──→ consensus.params.Params
 
-Each parameter is an option with the same name as in `Params`, so a replay file or command line needs no network file.
+Each parameter of node.network_spec.parameters is an option, so a replay file or command line needs no network file.
 """
 
 from collections.abc import Mapping
-from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.params import MAINNET, RANKS, RULES_1, RULES_2, RULES_3, LeaderRule, Params, validate_params
+from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, Params
 from netsim.catalogue import UnknownScenarioError
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
+from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, create_command, differences, fitted
 from node.overlay.replicas.custody import ReplicateLimits
 
 NETWORK_FILE: Final = "lucid-network "
 """The prefix of a network file."""
 
-RULES: Final[Mapping[str, str]] = {
-    "slot_ms": "slot length in ms; vote_ms and rank_ms are shortened to fit if necessary",
-    "hour_slots": "slots per epoch",
-    "era_hours": "epochs per era",
-    "month_hours": "epochs per payout period",
-    "rank_ms": "slot timeout: ms until the next rank may publish",
-    "vote_ms": "time within its slot at which a voter votes, in ms",
-    "window_hours": "number of epochs for which work counts",
-    "cooldown_slots": "number of slots for which a proposer cannot lead again",
-    "report_slots": "number of slots in which an epoch's report may be included",
-    "cap_mb": "maximum work credited per node and epoch, in MB",
-    "miss_hours": "number of epochs for which a missed slot counts",
-    "leader_rule": "leader rule: 1 sortition, 2 rank, 3 bands",
-}
-
 
 def options_of(file: Path) -> dict[str, int]:
     """Return the parameters in which a network file differs from mainnet. Raise UsageError or UnavailableError."""
-    spec = asdict(params_of(load(file)[1].genesis))
-    usual = asdict(MAINNET)
-    # otherwise they would be shortened
-    of_slots = {"vote_ms", "rank_ms"} if spec["slot_ms"] != usual["slot_ms"] else set()
-    return {name: int(spec[name]) for name in RULES if spec[name] != usual[name] or name in of_slots}
+    return differences(params_of(load(file)[1].genesis), MAINNET)
 
 
 def version_options_of(file: Path) -> dict[str, int]:
@@ -74,31 +55,23 @@ def rules_3_era_of(options: Mapping[str, int]) -> int | None:
 
 def params_from_options(options: Mapping[str, int]) -> Params:
     """Return mainnet's parameters with the options applied. The result is not validated."""
-    overrides = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
-    rule = options.get("rule", 0) or options.get("leader_rule", 0)
-    spec = replace(MAINNET, **overrides, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
-    if "slot_ms" in overrides:
-        if "vote_ms" not in overrides:
-            spec = replace(spec, vote_ms=min(spec.vote_ms, 3 * spec.slot_ms // 5))
-        if spec.rank_ms == MAINNET.rank_ms:
-            spec = replace(spec, rank_ms=min(spec.rank_ms, (spec.vote_ms - 1) // RANKS))
-    return spec
+    settings = {name: value for name, value in options.items() if name in PARAMETERS}
+    if options.get("rule"):  # 0 stands for one result row per rule
+        settings["leader_rule"] = options["rule"]
+    if settings.get("rank_ms") == MAINNET.rank_ms:  # a scenario's default must not keep the ranks from being fitted
+        del settings["rank_ms"]
+    return fitted(MAINNET, settings)
+
+
+def network_command(options: Mapping[str, int]) -> str:
+    """Return the `network create` command for the parameters and the rules with which a simulation starts."""
+    return create_command(params_from_options(options), options.get("rules", DEFAULT_RULES))
 
 
 def epoch_ms(options: Mapping[str, int]) -> int:
     """Return the length of an epoch in milliseconds."""
     spec = params_from_options(options)
     return spec.slot_ms * spec.hour_slots
-
-
-def validate_options(options: Mapping[str, int]) -> list[str]:
-    """Return one message for each reason why the options are not valid consensus parameters."""
-    rules = {options.get("rule", 0), options.get("leader_rule", 0)} - {0, *LeaderRule}
-    named = ", ".join(f"{rule} for {rule.name.lower()}" for rule in LeaderRule)
-    return [
-        *(f"the leader rule must be {named}, not {rule}" for rule in rules),
-        *validate_params(params_from_options(options)),
-    ]
 
 
 def limits_of(spec: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:

@@ -249,6 +249,8 @@ class Rehearsal:
         )
         if len(roots) != 1:
             self.complaints.append(f"{len(roots)} different directories at the end: {sorted(roots.values())}")
+        if not (self.troubles and self.written):
+            self.complaints.append("INCONCLUSIVE: no fault happened or no entry was written: increase --minutes")
 
     def result(self, virtual_s: float) -> RehearsalResult:
         """Return the counters, trace digest and violations of the finished run."""

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from consensus.blocks.actions import NewBlock
-from netsim.catalogue import keys_of, named
+from netsim import evidence, subjects
+from netsim.catalogue import Options, Scenario, keys_of, named
 from netsim.consensus import report as trials_report
 from netsim.consensus import scenarios
 from netsim.engine import fault_types
@@ -17,12 +18,15 @@ from netsim.engine.checks import Check
 from netsim.engine.faults import possible_counters
 from netsim.engine.replay import InvalidReplayError, Recipe
 from netsim.engine.world import World
+from netsim.network_rules import network_command
 from netsim.peers import gossip_attacks, gossip_attacks_report, report
 from netsim.peers import setup as peers
 from netsim.replicas import durability, durability_report
 from netsim.results.animation import AnimatedItem
 from netsim.results.live import KeyMetric, play_rows
-from netsim.results.run import Report
+from netsim.results.metrics import Metric
+from netsim.results.run import Report, Run
+from netsim.results.verdict import Finding, conclude
 from netsim.rewards import cases, economy_report
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
@@ -60,8 +64,12 @@ class WorldKind:
     """Runs it for a duration in ms and shows the progress, as plain lines if requested."""
     report: Report
     model: Model
-    decides: Mapping[str, str]
-    """The key metrics and their descriptions."""
+    decides: Mapping[str, Metric]
+    """The key metrics, by their names in result.json."""
+    subject: Callable[[Any, Recipe], subjects.Subject]
+    """Counts what really happened in a finished simulation."""
+    weigh: Callable[[evidence.Runs], list[Finding]]
+    """Returns the statistical findings of one or more results."""
     means: Mapping[str, str] = field(default_factory=dict)
     """Descriptions of the options that have a specific meaning in this kind."""
     faults: Mapping[str, type[fault_types.Fault]] = field(default_factory=dict)
@@ -72,8 +80,21 @@ class WorldKind:
     """The items that the report's animation shows, or None if the simulation has no frames."""
     has_slots: bool = False
     """Whether the consensus parameters are available as options."""
+    is_only_faults: Callable[[Scenario, Options], bool] = lambda _scenario, _options: False
+    """Whether the fault plan is all that happens to the nodes, so that real daemons can repeat the run."""
     leaves_tape: bool = True
     """Whether a failed run writes a replay file. Otherwise its command line is enough to reproduce it."""
+
+    def result(self, stage: Any, run: Run) -> dict[str, Any]:
+        """Return the results of a finished simulation as JSON data, with its verdict and the evidence for it."""
+        numbers = self.report.result(stage, run)
+        subject = self.subject(stage, run.recipe)
+        return {
+            **numbers,
+            **conclude(numbers, subject.events, self.weigh([numbers])),
+            "affected": subject._asdict(),
+            "network_create": network_command(numbers["options"]),
+        }
 
 
 def _intruders(stage: Any) -> list[int]:
@@ -124,14 +145,17 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
         ),
         {
-            "entries_missing": "on nodes that are online at the end",
-            "delivery_ms.p50": "median time to reach a node",
-            "delivery_ms.p99": "99th percentile of the time to reach a node",
-            "look_ups_found": "successful lookups",
-            "look_up_ms": "median lookup time",
-            "bytes_per_node_s": "received",
+            "entries_missing": Metric("Missing on running nodes at the end", "entries"),
+            "delivery_ms.p50": Metric("Delivery time, median", "seconds", 0.001),
+            "delivery_ms.p99": Metric("Delivery time, 99th percentile", "seconds", 0.001),
+            "look_ups_found": Metric("Successful lookups", "lookups"),
+            "look_up_ms": Metric("Lookup time, median", "seconds", 0.001),
+            "bytes_per_node_s": Metric("Traffic received per node", "bytes per second"),
         },
+        subjects.of_overlay,
+        evidence.of_overlay,
         means={"rate": "percentage of nodes that go offline each hour", "share": "percentage of nodes that restart"},
+        is_only_faults=lambda scenario, options: scenario.adversary is None and "loss" not in options,
         faults=_faults_except(*fault_types.OF_CHUNKS, *fault_types.OF_CONSENSUS),
         travels=AnimatedItem(
             "directory entry", "directory entries", {Learned: lambda fact: bytes(fact.item.digest)}, _intruders
@@ -159,16 +183,19 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
             (
                 "a surviving chunk is back at three copies within the repair time plus a day",
+                "the loss rate is significantly below `target_ppm`, by count or by the time spent on a single copy",
                 "no honest storage node accepts a false response or signs for other bytes than were placed",
             ),
         ),
         {
-            "lost": "chunks",
-            "lost_a_year_expected": "per chunk-year, estimated from time on a single copy",
-            "readable_share": "share of the time that surviving chunks are readable",
-            "repair_h.mean": "mean time to replace a lost copy, including overdue repairs",
-            "copies_made": "since the initial placement",
+            "lost": Metric("Lost", "chunks"),
+            "lost_a_year_expected": Metric("Expected loss", "chunks per million and year", 1e6),
+            "readable_share": Metric("Surviving chunks readable", "% of the time", 100),
+            "repair_h.mean": Metric("Repair time, mean", "hours"),
+            "copies_made": Metric("Copies made after placement", "copies"),
         },
+        subjects.of_durability,
+        evidence.of_durability,
         means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
         faults=_faults_except(*fault_types.OF_CONSENSUS),
         own_counters=_downtime_counters,
@@ -193,7 +220,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
                 "gossip: every record is sent once to every other node, with a latency of a few round trips",
                 "witnesses: those connected to a node when it reports sign with their real keys, without challenges",
                 "payloads: empty, and valid if they match their header",
-                "newcomers: they need no proof of work and no waiting period, and sync all blocks from the genesis",
+                "newcomers: they need no proof of work, wait only if `voter_hours` is set, and sync from the genesis",
             ),
             (
                 "Kademlia, replicas and the execution layer",
@@ -207,13 +234,17 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
         ),
         {
-            "filled": "share of slots that have a block",
-            "forked": "blocks on other branches",
-            "final_lag_hours.max": "longest wait of a checkpoint for finality, in epochs",
-            "checkpoints_overdue": "should be final at the end, and are not",
-            "spread_ms.p99": "99th percentile of the block propagation time",
+            "filled": Metric("Slots with a block", "% of slots", 100),
+            "forked": Metric("Blocks on other branches", "blocks"),
+            "finality_s.p50": Metric("Time to finality, median", "minutes", 1 / 60),
+            "final_lag_hours.max": Metric("Longest wait for finality", "epochs"),
+            "checkpoints_overdue": Metric("Overdue at the end", "checkpoints"),
+            "spread_ms.p99": Metric("Block propagation, 99th percentile", "seconds", 0.001),
         },
+        subjects.of_agreement,
+        evidence.of_agreement,
         faults=_faults_except(*fault_types.OF_CHUNKS),
+        is_only_faults=scenarios.is_only_faults,
         own_counters=lambda recipe: possible_counters(scenarios.own_faults(recipe)),
         travels=AnimatedItem(
             "block", "blocks", {NewBlock: lambda fact: bytes(fact.block)}, lambda made: made.measures.crooked
@@ -244,9 +275,11 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
         ),
         {
-            "server_share_blocks": "share of blocks by the first founder",
-            "ever_led": "share of nodes that led at least once",
+            "server_share_blocks": Metric("Blocks by the first founder", "% of blocks", 100),
+            "ever_led": Metric("Nodes that led at least once", "% of nodes", 100),
         },
+        subjects.of_economy,
+        evidence.of_economy,
         means={"share": "percentage of the work that the operator does"},
         has_slots=True,
         leaves_tape=False,
@@ -288,12 +321,14 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
         ),
         {
-            "deliveries_lost": "to honest nodes",
-            "delivery_ms.p99": "99th percentile of the time to reach a node",
-            "delivery_ms_end.p99": "in the last half minute",
-            "sybil_places_end": "Sybil share of honest meshes",
-            "thin_meshes_end": "meshes with fewer honest peers than the low degree",
+            "deliveries_lost": Metric("Lost on the way to honest nodes", "deliveries"),
+            "delivery_ms.p99": Metric("Delivery time, 99th percentile", "milliseconds"),
+            "delivery_ms_end.p99": Metric("The same in the last half minute", "milliseconds"),
+            "sybil_places_end": Metric("Sybils in honest meshes at the end", "% of mesh peers", 100),
+            "thin_meshes_end": Metric("Meshes with too few honest peers", "meshes"),
         },
+        subjects.of_gossip_attack,
+        evidence.of_gossip_attack,
         means={"rate": "messages per 100 s from all nodes together"},
         faults={"slow": fault_types.Slow},
         travels=AnimatedItem("message", "messages", {Delivered: lambda fact: fact.message_id}, _intruders),

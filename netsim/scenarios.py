@@ -10,17 +10,21 @@ A scenario file is TOML and extends a built-in scenario:
     [options]               # any option of the base
     rate = 50
 
-    [[faults.crash]]        # extra faults (see netsim.engine.fault_types); times in ms from the start
+    [[faults.crash]]        # extra faults (see netsim.engine.fault_types); times from the start
     node = 3
-    at = 60000
+    at = "4m"               # or a number of milliseconds
 """
 
 import tomllib
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
+from consensus.params import MAINNET, RULES_1, RULES_2
 from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
+from netsim.consensus.clubs import count_founders
+from netsim.consensus.scenarios import own_faults
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS
 from netsim.engine.faults import (
     InvalidPlanError,
@@ -30,12 +34,14 @@ from netsim.engine.faults import (
     late_faults,
     parse,
     possible_counters,
+    table_of,
     validate_plan,
 )
 from netsim.engine.replay import Recipe
-from netsim.network_rules import RULES, validate_options
 from netsim.scenario_kinds import KINDS
+from node.exits import UsageError
 from node.files.input_files import read_input
+from node.network_spec import parameters
 from node.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
@@ -63,6 +69,7 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
         if key in table and (type(table[key]) is not int or (table[key] < 1 and key != "seed")):
             raise UnknownScenarioError(f"{path}: {key} must be a whole number{'' if key == 'seed' else ' above 0'}")
     base = named(str(table.get("base", "bootstrap")))
+    has_plan = "faults" in table
     faults = table.pop("faults", {})
     if not isinstance(table.get("network", ""), str):
         raise UnknownScenarioError(f"{path}: network must be the name of a network file")
@@ -70,6 +77,8 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
         raise UnknownScenarioError(f"{path}: options must be a table: [options]")
     if not isinstance(faults, dict) or not all(_is_tables(entries) for entries in faults.values()):
         raise UnknownScenarioError(f"{path}: faults must be tables in double brackets: [[faults.crash]]")
+    if has_plan and not any(faults.values()):
+        raise InvalidPlanError(f"{path}: the fault plan is empty: add a table such as [[faults.crash]], or remove it")
     text = "".join(_toml(kind, entry) for kind, entries in faults.items() for entry in entries)
     return base, table, parse(text)
 
@@ -101,10 +110,11 @@ def recipe(
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"the option adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
-    if wrong := scenario.links(chosen).validate() + (validate_options(chosen) if kind.has_slots else []):
+    if wrong := scenario.links(chosen).validate():
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))
-    least = max(chosen.get("join_s", 0) * 1000 + 3 * MINUTE, own.end) + scenario.settle_min * MINUTE
+    joined = chosen["join_s"] * 1000 + 3 * MINUTE if "join_s" in chosen else 0
+    least = max(joined, own.end) + scenario.settle_min * MINUTE
     if length < least:
         raise UnknownScenarioError(
             f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
@@ -126,25 +136,62 @@ def recipe(
     return built
 
 
+def describe_plan(what: Recipe) -> dict[str, Any]:
+    """Return all faults of a run as JSON data, with random faults drawn. `lucid-node devnet --faults` reads this."""
+    scenario = named(what.scenario)
+    plan = Plan((*(own_faults(what) if scenario.kind == "agreement" else ()), *what.plan.faults))
+    faults = sorted(expand(plan, what.seed, what.nodes).faults, key=lambda fault: fault.at)
+    options = {key: int(value) for key, value in what.options}
+    return {
+        "scenario": what.scenario,
+        "nodes": what.nodes,
+        "duration_ms": what.duration_ms,
+        "faults": [{"kind": table_of(fault), **asdict(fault)} for fault in faults if fault.at <= what.duration_ms],
+        "is_whole_scenario": KINDS[scenario.kind].is_only_faults(scenario, options),
+        "founders": count_founders(what.nodes, options),
+    }
+
+
 def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, int]:
     """Return the scenario's options with the user's values. Raise UnknownScenarioError."""
-    chosen = dict(scenario.options)
-    kind = KINDS[scenario.kind]
-    for name, text in options.items():
-        key = "rule" if name == "leader_rule" and "rule" in chosen else name
-        if key not in chosen and not (kind.has_slots and key in RULES):
+    has_slots = KINDS[scenario.kind].has_slots
+    given = {}
+    for key, text in options.items():
+        if key not in scenario.options and not (has_slots and key in parameters.NAMES):
             raise UnknownScenarioError(
                 (
                     f"{scenario.name} has no option {key}: its options are "
                     f"{', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
                 )
-                + (f", and the consensus parameters {', '.join(RULES)}" if kind.has_slots else "")
+                + (f", and the consensus parameters {', '.join(parameters.PARAMETERS)}" if has_slots else "")
                 + f"; `lucid-netsim explain {scenario.name}` describes them"
             )
         if not str(text).isdecimal():
             raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
-        chosen[key] = int(text)
-    return chosen
+        given[key] = int(text)
+    if given.get("adoption_era") or given.get("rules_3_era"):  # only a network under earlier rules can adopt them
+        given.setdefault("rules", RULES_1 if given.get("adoption_era") else RULES_2)
+    own = {key: value for key, value in given.items() if key not in parameters.NAMES or (key, value) == ("rule", 0)}
+    settings = {key: value for key, value in given.items() if key not in own}
+    return {**scenario.options, **own, **_parameter_options(scenario, settings)}
+
+
+def _parameter_options(scenario: Scenario, settings: Mapping[str, int]) -> dict[str, int]:
+    """Validate consensus parameters as `network create` does, and return them as options."""
+    defaults = {key: value for key, value in scenario.options.items() if key in parameters.PARAMETERS}
+    defaults.pop("rank_ms", None)  # it is fitted to the slot
+    try:
+        params = parameters.resolve(defaults | dict(settings))
+    except UsageError as error:
+        raise UnknownScenarioError(str(error)) from error
+    options = parameters.canonical(settings)
+    if "rank_ms" in scenario.options:
+        options["rank_ms"] = params.rank_ms
+    if options.get("rank_ms") == MAINNET.rank_ms and params.vote_ms != MAINNET.vote_ms:
+        options["vote_ms"] = params.vote_ms  # by itself, the default rank_ms would not move the vote
+    if "leader_rule" in options and "rule" in scenario.options:
+        options["rule"] = options.pop("leader_rule")
+    return options
 
 
 def _check_late_faults(built: Recipe) -> None:

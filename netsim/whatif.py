@@ -10,13 +10,13 @@ estimate states its source.
 
 import tomllib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, replace
 from math import ceil
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 
 from consensus.merkle import SEGMENT
-from consensus.params import MAINNET, RULES_2, LeaderRule
+from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
 from netsim import network_rules
@@ -27,7 +27,9 @@ from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
+from node.exits import UsageError
 from node.files.input_files import read_input
+from node.network_spec.parameters import DEFAULT_RULES, NAMES, PARAMETERS, differences, fitted, resolve
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 from node.value_parsers import decode_text
@@ -75,25 +77,30 @@ class NetworkDescription:
     disk_failure: Annotated[
         int, FieldRange(0, 90, "percentage of disks that fail each year while their node keeps running")
     ] = 2
-    slot_s: Annotated[int, FieldRange(10, 3_600, "slot length in seconds")] = MAINNET.slot_ms // 1_000
-    slot_timeout_ms: Annotated[int, FieldRange(1_000, 7_400, "time until the next rank may publish, in ms")] = 5_000
+    slot_s: Annotated[int, "slot length in seconds"] = MAINNET.slot_ms // 1_000
+    slot_timeout_ms: Annotated[int, PARAMETERS["rank_ms"]] = MAINNET.rank_ms
     sessions: Annotated[int, FieldRange(1, 10_000, "sessions closed per hour and 100 nodes")] = 10
     session_mb: Annotated[int, FieldRange(1, 100_000, "mean session size in MB")] = 60
     kept_days: Annotated[int, FieldRange(1, 3_650, "retention period of a session, in days")] = 90
     leader_rule: Annotated[str, "sortition, rank or bands"] = "sortition"
     network: Annotated[str, "a network file, relative to this file, that supplies the parameters not set here"] = ""
+    parameters: Mapping[str, int] = field(default_factory=dict)
+    """All consensus parameters that differ from mainnet's. A file sets them by name, like the other keys."""
 
     @property
     def rules(self) -> dict[str, int]:
         """The network's consensus parameters as scenario options."""
-        file_options = network_rules.options_of(Path(self.network)) if self.network else {}
-        file_options.pop("leader_rule", None)
-        slot = (
-            {}
-            if 1_000 * self.slot_s == MAINNET.slot_ms and "slot_ms" not in file_options
-            else {"slot_ms": 1_000 * self.slot_s}
-        )
-        return {**file_options, **slot, "rank_ms": self.slot_timeout_ms, "rule": RULES[self.leader_rule]}
+        own = {"slot_s": self.slot_s, "rank_ms": self.slot_timeout_ms}
+        params = fitted(MAINNET, {**self.parameters, **own})
+        return {
+            **differences(replace(params, leader_rule=MAINNET.leader_rule), MAINNET),
+            "rule": RULES[self.leader_rule],
+        }
+
+    @property
+    def version(self) -> dict[str, int]:
+        """The network's version of the rules as scenario options."""
+        return network_rules.version_options_of(Path(self.network)) if self.network else {"rules": DEFAULT_RULES}
 
     @property
     def copies(self) -> int:
@@ -125,25 +132,33 @@ class Answer(NamedTuple):
     """The simulation that measured the value, or how it was calculated."""
     verdict: str = ""
     """A warning, if the value is not acceptable."""
+    doubt: str = ""
+    """The reason why the samples cannot show whether it is acceptable."""
 
 
 WHOLE: Final = {"durability": 100, "consensus": 40, "overlay": 150, "credits": 2_000}
 """The maximum number of nodes in each of the forecast's simulations, unless --whole is given."""
 EXAMPLE_HEAD: Final = (
     "# A network description for `lucid-netsim what-if`. Every line is optional and shows the default.\n"
+    "# You can also set any consensus parameter that `lucid-netsim explain agree-steady` lists.\n"
 )
+
+
+def _keys() -> dict[str, FieldRange | str]:
+    """Return the range or the description of each key that is a field of the description."""
+    hints = get_type_hints(NetworkDescription, include_extras=True)
+    return {name: hint.__metadata__[0] for name, hint in hints.items() if name != "parameters"}
 
 
 def example() -> str:
     """Return a description file with every key, its default and its meaning."""
-    hints = get_type_hints(NetworkDescription, include_extras=True)
     lines = []
-    for field in fields(NetworkDescription):
-        span = hints[field.name].__metadata__[0]
-        value = field.default
+    for name, span in _keys().items():
+        value = getattr(NetworkDescription(), name)
         comment = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, FieldRange) else span
         literal = f'"{value}"' if isinstance(value, str) else str(value)
-        lines.append(f"{f'{field.name} = {literal}':<28}# {comment}\n")
+        mark = "# " if name == "slot_timeout_ms" else ""  # unless it is set, it is fitted to the slot
+        lines.append(f"{f'{mark}{name} = {literal}':<28}# {comment}\n")
     return EXAMPLE_HEAD + "".join(lines)
 
 
@@ -154,11 +169,17 @@ def read(path: Path) -> NetworkDescription:
         table = {"network": path.name} if text.startswith(network_rules.NETWORK_FILE) else tomllib.loads(text)
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
-    spans = {
-        name: hint.__metadata__[0] for name, hint in get_type_hints(NetworkDescription, include_extras=True).items()
-    }
+    spans = _keys()
     file = table.get("network", "")
-    wrong = [f"{key} is unknown: the valid keys are {', '.join(spans)}" for key in table if key not in spans]
+    known = dict.fromkeys([*spans, *NAMES])
+    wrong = [f"{key} is unknown: the valid keys are {', '.join(known)}" for key in table if key not in known]
+    settings = {key: table.pop(key) for key in [*table] if key in NAMES}
+    if isinstance(rule := settings.get("leader_rule"), str) and rule in RULES:
+        settings["leader_rule"] = int(RULES[rule])
+    for key, value in settings.items():
+        if type(value) is not int:
+            expected = f"one of {', '.join(RULES)}" if key == "leader_rule" else "a whole number"
+            wrong.append(f"{key} is {value!r}: must be {expected}")
     for key, value in table.items():
         span = spans.get(key)
         if isinstance(span, FieldRange) and not (type(value) is int and span.low <= value <= span.high):
@@ -167,13 +188,10 @@ def read(path: Path) -> NetworkDescription:
             )
     if not isinstance(file, str):
         wrong.append(f"network is {file!r}: must be the name of a file")
-    if table.get("leader_rule", "sortition") not in RULES:
-        wrong.append(f"leader_rule is {table['leader_rule']!r}: must be one of {', '.join(RULES)}")
     if wrong:
         raise UnknownScenarioError(f"{path}: {'; '.join(wrong)}")
-    if file:
-        table = {**_of_file(path.parent / file), **table, "network": str(path.parent / file)}
-    network = NetworkDescription(**table)
+    network = NetworkDescription(**table | {"network": file and str(path.parent / file)})
+    network = _with_parameters(network, settings, path)
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:
@@ -181,19 +199,23 @@ def read(path: Path) -> NetworkDescription:
             f"{path}: challenge_hours is {network.challenge_hours}, "
             f"but two challenges must fit into repair_hours ({network.repair_hours})"
         )
-    if unfit := network_rules.validate_options(network.rules):
-        raise UnknownScenarioError(f"{path}: {'; '.join(unfit)}")
     return network
 
 
-def _of_file(file: Path) -> dict[str, Any]:
-    """Return the description keys that a network file determines."""
-    spec = network_rules.params_from_options(network_rules.options_of(file))
-    return {
-        "slot_s": spec.slot_ms // 1_000,
-        "slot_timeout_ms": spec.rank_ms,
-        "leader_rule": spec.leader_rule.name.lower(),
-    }
+def _with_parameters(network: NetworkDescription, settings: Mapping[str, int], path: Path) -> NetworkDescription:
+    """Return a description with the parameters of its network file, overridden by its own settings."""
+    defaults = fitted(MAINNET, network_rules.options_of(Path(network.network))) if network.network else MAINNET
+    try:
+        params = resolve(settings, defaults)
+    except UsageError as error:
+        raise UnknownScenarioError(f"{path}: {error}") from error
+    return replace(
+        network,
+        slot_s=params.slot_ms // 1_000,
+        slot_timeout_ms=params.rank_ms,
+        leader_rule=params.leader_rule.name.lower(),
+        parameters=differences(params, MAINNET),
+    )
 
 
 def deviations(network: NetworkDescription) -> list[str]:
@@ -227,8 +249,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
 
     churn = {"rate": 600 * away // network.availability} if away else {}
     rules = network.rules
-    version = network_rules.version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}
-    slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
+    version = network.version
     epoch = network_rules.epoch_ms(rules) / HOUR_MS
     is_short = network_rules.epoch_ms(rules) < EPOCH_LEAST_MS
     watched = 1.0 if is_short else epoch
@@ -246,23 +267,23 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             away=away,
             disks=network.disk_failure,
             target_ppm=0,
-            **({} if is_short else slots),
+            **({} if is_short else rules),
         ),
         part(
             "consensus",
-            "agree-churn",
+            "agree-churn" if away else "agree-steady",
             max(60, round(12 * 60 * epoch)),
-            down=away,
+            **({"down": away} if away else {}),
             latency_ms=network.latency_ms,
             **rules,
             **version,
         ),
-        part("overlay", "churn" if away else "bootstrap", 60, **churn),
+        part("overlay", "churn" if away else "bootstrap", 60, latency_ms=network.latency_ms, **churn),
         part(
             "credits",
             "poot-baseline",
             max(60, round(7 * 24 * 60 * epoch)),
-            **{name: value for name, value in rules.items() if name != "rank_ms"},
+            **rules,
             **version,
             stored_gb=network.disk_gb,
             away=away,
@@ -289,6 +310,16 @@ def answers(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str
     return [one._replace(value=one.value._replace(low=max(0.0, one.value.low))) for one in answers]
 
 
+def _limited(answer: Answer, limit: float, warning: str) -> Answer:
+    """Add the warning if the whole interval is above the limit, or a doubt if the samples allow both outcomes."""
+    value = answer.value
+    if value.seeds == 1:
+        return answer._replace(doubt="one seed gives no interval: raise --seeds")
+    if value.low > limit:
+        return answer._replace(verdict=warning)
+    return answer._replace(doubt=f"its interval includes the limit of {limit:g}: raise --seeds" * (value.high > limit))
+
+
 def _over(runs: Sequence[Mapping[str, Any]], name: str, factor: float = 1.0) -> Estimate:
     """Return the estimate of a metric over all runs, multiplied by a factor."""
     return estimate([value * factor for value in figures(runs)[name]])
@@ -299,9 +330,9 @@ def _scaled(one: Estimate, factor: float, plus: float = 0.0) -> Estimate:
 
 
 def _sum(ones: Sequence[Estimate]) -> Estimate:
-    """Add estimates. The interval assumes that all errors have the same direction."""
+    """Add estimates, of which some may be exact. The interval assumes that all errors have the same direction."""
     return Estimate(
-        min(one.seeds for one in ones), *(sum(values) for values in zip(*(one[1:] for one in ones), strict=True))
+        max(one.seeds for one in ones), *(sum(values) for values in zip(*(one[1:] for one in ones), strict=True))
     )
 
 
@@ -317,19 +348,18 @@ def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) 
     low, high = poisson_bounds(lost)
     counted = Estimate(len(runs), lost / years, low / years, high / years, lost / years, lost / years)
     repairs = [run["repair_h"]["mean"] for run in runs if run["repair_h"]]
+    above = f"above the target of {DURABLE:g}"
     if network.copies == REPLICAS:
         if network.departure:
             expected = _over(runs, "lost_a_year_expected")
-            verdict = f"above the target of {DURABLE:g}" if expected.mean > DURABLE else ""
-            rows.append(Answer("chunks lost", "a chunk-year", expected, "durability: time on a single copy", verdict))
-        rows.append(
-            Answer("chunks lost, counted", "a chunk-year", counted, f"durability: {lost} of {years:,.0f} chunk-years")
-        )
+            answer = Answer("chunks lost", "a chunk-year", expected, "durability: time on a single copy")
+            rows.append(_limited(answer, DURABLE, above))
+        source = f"durability: {lost} of {years:,.0f} chunk-years"
+        rows.append(Answer("chunks lost, counted", "a chunk-year", counted, source, above * (counted.low > DURABLE)))
     if repairs:
         reckoned = estimate([lost_by_formula(network, hours) for hours in repairs])
-        verdict = f"above the target of {DURABLE:g}" if reckoned.mean > DURABLE and network.copies != REPLICAS else ""
         how = f"R·λ·(λT)^(R-1) with R = {network.copies}, T from the durability run with R = {REPLICAS}"
-        rows.append(Answer("chunks lost, by formula", "a chunk-year", reckoned, how, verdict))
+        rows.append(_limited(Answer("chunks lost, by formula", "a chunk-year", reckoned, how), DURABLE, above))
         rows.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
     return rows
 
@@ -340,9 +370,11 @@ def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     usual = estimate([hours if lag["p50"] is None else lag["p50"] for lag, hours in zip(lags, never, strict=True)])
     slow = estimate([hours if lag["max"] is None else lag["max"] for lag, hours in zip(lags, never, strict=True)])
     verdict = f"finality stalls: the protocol expects at most {LAG_EPOCHS} epochs" if slow.most > LAG_EPOCHS else ""
+    longest = Answer("finality behind, at the most", "HOURs", slow, "consensus", verdict)
     return [
         Answer("finality behind", "HOURs", usual, "consensus: the median of all checkpoints"),
-        Answer("finality behind, at the most", "HOURs", slow, "consensus", verdict),
+        # One stall is proof, and whole epochs have no meaningful interval, but one run without a stall is not.
+        longest if verdict or slow.seeds > 1 else _limited(longest, LAG_EPOCHS, ""),
         Answer("slots with a block", "%", _over(runs, "filled", 100), "consensus"),
         Answer("blocks by the Server", "%", _over(runs, "server_share_blocks", 100), "consensus"),
     ]
@@ -368,11 +400,12 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     )
     travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
     disk = _scaled(chain, 1, network.stored_gb)
-    full = f"above the {network.disk_gb} GB that a node offers" if disk.mean > network.disk_gb else ""
+    full = f"above the {network.disk_gb} GB that a node offers"
     repairs = estimate([run["copies_made"] / run["chunk_years"] / REPLICAS for run in runs["durability"]])
     lucid = estimate([_lucid_a_year(run, "everybody", run["nodes"]) for run in runs["credits"]])
     middle = estimate([_lucid_a_year(run, "median node", 1) for run in runs["credits"]])
     rule = f"{network.sessions} sessions of {network.session_mb} MB per hour and 100 nodes"
+    retained = f"{rule}, retained for {network.kept_days} days; one year of the chain"
     audits = _audits(network, chunk_mb, 1_000 * taken_in / chunk_mb + repairs.mean * copies)
     traffic = [
         Answer(
@@ -403,7 +436,7 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     ]
     whole = _sum([one.value for one in traffic])
     kb_s = _scaled(whole, 1e6 / YEAR_S)
-    crowded = f"above a node's bandwidth of {network.line_kb_s:,} kB/s" if kb_s.mean > network.line_kb_s else ""
+    crowded = f"above a node's bandwidth of {network.line_kb_s:,} kB/s"
     return [
         *traffic,
         Answer("audit traffic in all", "GB in a node-year", _sum([one.value for one in audits]), "the last three rows"),
@@ -413,14 +446,10 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
             whole,
             "the sum of the rows above; a node sends this much, and receives as much",
         ),
-        Answer("traffic in all, in the mean", "kB/s a node", kb_s, "the same total", crowded),
-        Answer(
-            "disk of replicas and the chain",
-            "GB a node",
-            disk,
-            f"{rule}, retained for {network.kept_days} days; one year of the chain",
-            full,
+        _limited(
+            Answer("traffic in all, in the mean", "kB/s a node", kb_s, "the same total"), network.line_kb_s, crowded
         ),
+        _limited(Answer("disk of replicas and the chain", "GB a node", disk, retained), network.disk_gb, full),
         Answer(
             "disk of the chain",
             "GB a node-year",

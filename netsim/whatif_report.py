@@ -7,13 +7,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
+from netsim.evidence import REPAIRS_NEEDED
+from netsim.network_rules import network_command
 from netsim.results.lines import SummaryTable, lines_of
-from netsim.results.page import NAME, document, render_list, render_table, text
+from netsim.results.page import NAME, TESTNET, document, render_list, render_table, render_testnet, text
+from netsim.results.verdict import UNPROVEN, describe_affected, sum_affected
 from netsim.scenario_kinds import KINDS
 from netsim.whatif import Answer, NetworkDescription, Part, deviations
 
 FILE: Final = "what-if.json"
-CLUB_NODES: Final = 10
 LABELS: Final[Mapping[str, str]] = {
     "a chunk cannot be read, and is not lost": "chunk temporarily unreadable",
     "time to a new copy": "repair time",
@@ -51,15 +53,19 @@ def numbers(
         f"{part.name}, seed {run['seed']}: {run['broken']['check']}: {run['broken']['sentence']}"
         for part in played
         for run in runs[part.name]
-        # a few nodes that are rarely offline may all stay online for a whole run
-        if run["broken"] and not (run["broken"]["check"] == "FaultsTook" and part.nodes < CLUB_NODES)
+        if run["broken"] and run["broken"]["check"] not in UNPROVEN
     ]
+    affected = {part.name: sum_affected(runs[part.name]) for part in played}
+    doubts = [f"{_label(one.name)}: {one.doubt}" for one in answers if one.doubt] + _missing_events(network, runs)
+    is_decided = not doubts or any(one.verdict for one in answers)
     return {
         "network": asdict(network),
         "stored_gb": round(network.stored_gb, 3),
         "assumed": deviations(network),
         "seeds": [run["seed"] for run in next(iter(runs.values()))],
-        "ok": not broken,
+        "ok": not broken and is_decided,
+        "doubts": doubts,
+        "network_create": network_command(network.rules | network.version),
         "broken": broken,
         "answers": [{**one._asdict(), "value": one.value._asdict()} for one in answers],
         "parts": [
@@ -67,6 +73,7 @@ def numbers(
                 "name": part.name,
                 "scenario": part.words[0],
                 "nodes": part.nodes,
+                "affected": affected[part.name],
                 "commands": [run["command"] for run in runs[part.name]],
                 "digests": [run["digest"] for run in runs[part.name]],
                 "cpu_s": round(sum(run["cpu_s"] for run in runs[part.name]), 1),
@@ -74,6 +81,22 @@ def numbers(
             for part in played
         ],
     }
+
+
+def _missing_events(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[str]:
+    """Return a doubt for each part that did not experience what the description asks for, in all seeds together."""
+    doubts = []
+    if network.availability < 100:
+        parts = [part for part in ("durability", "consensus") if not sum_affected(runs[part])["events"]["crashes"]]
+        doubts += [f"{part}: no node went offline: raise --seeds" for part in parts]
+    repairs = sum(run["repairs"] for run in runs["durability"])
+    if (network.departure or network.disk_failure) and repairs < REPAIRS_NEEDED:
+        doubts.append(f"durability: {repairs} repairs are too few to estimate the loss: raise --seeds")
+    return doubts
+
+
+def _describe_parts(forecast: Mapping[str, Any]) -> list[str]:
+    return [f"{part['name']}: {describe_affected(part['affected'])} (in all seeds)" for part in forecast["parts"]]
 
 
 def format_summary(forecast: Mapping[str, Any]) -> list[str]:
@@ -87,12 +110,15 @@ def format_summary(forecast: Mapping[str, Any]) -> list[str]:
             f"{network['nodes']:,} nodes as described, {seeds} seed{'s' if seeds > 1 else ''}: {answer(forecast)}",
             SummaryTable(rows, frozenset({0, 3})),
             *list_warnings(forecast),
+            *(f"inconclusive: {doubt}" for doubt in forecast["doubts"]),
+            *_describe_parts(forecast),
             *forecast["assumed"],
             *(
                 [f"simulated with fewer nodes than described (use --whole for all): {', '.join(smaller)}"]
                 if smaller
                 else []
             ),
+            f"{TESTNET}: {forecast['network_create']}",
         ]
     )
 
@@ -108,6 +134,8 @@ def answer(forecast: Mapping[str, Any]) -> str:
     if forecast["broken"]:
         return "an invariant was violated: see below"
     wanting = len(list_warnings(forecast))
+    if forecast["doubts"] and not wanting:
+        return "INCONCLUSIVE: too few samples"
     return (
         f"{wanting} of these estimates {'is' if wanting == 1 else 'are'} not acceptable"
         if wanting
@@ -148,18 +176,22 @@ def page(forecast: Mapping[str, Any]) -> str:
     rows = [(*_row(answer), answer["source"]) for answer in forecast["answers"]]
     kinds = dict.fromkeys(named(part["scenario"]).kind for part in forecast["parts"])
     commands = [command for part in forecast["parts"] for command in part["commands"]]
+    style = " broke" if wanting or forecast["doubts"] else ""
     head = ("", "expected", "95 % interval", "unit", "source")
     return document(
         title,
         [
             f"<h1>{text(title)}</h1>",
-            f'<p class="answer{" broke" if wanting else ""}">{text(answer(forecast).capitalize())}.</p>',
+            f'<p class="answer{style}">{text(answer(forecast).capitalize())}.</p>',
             *([render_list("Warnings", wanting)] if wanting else []),
+            *([render_list("Inconclusive", forecast["doubts"])] if forecast["doubts"] else []),
             "<h2>Estimates</h2>" + render_table(head, rows),
             "<h2>Network description</h2>"
             + render_table(("key", "value"), [(k, str(v)) for k, v in forecast["network"].items()]),
             "<h2>Simulations</h2>"
             + render_table(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in forecast["parts"]]),
+            render_list("Evidence", _describe_parts(forecast)),
+            render_testnet([forecast["network_create"]]),
             "<h2>Not modelled</h2>"
             + "".join(render_list(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
             f"<h2>Reproduce these runs</h2><pre>{text(chr(10).join(commands))}</pre>",

@@ -72,6 +72,7 @@ COSTLY_FILES: Final = (
     "tests/netsim/test_scenarios.py",
     "tests/netsim/test_trials.py",
     "tests/netsim/test_two_worlds.py",
+    "tests/netsim/test_verdict.py",
     "tests/netsim/test_whatif.py",
     "tests/node/access/test_visits.py",
     "tests/node/appliance/test_tor_package.py",

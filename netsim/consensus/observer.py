@@ -55,6 +55,7 @@ class ConsensusObserver:
         """For each block, the honest nodes that were running when it appeared and have not received it."""
         self._arrived_ms: list[int] = []
         self._final_lags: list[int] = []
+        self._final_ms: list[int] = []
         self.last: NewFinal | None = None
         self.recoveries = 0
         """The number of stalls that have ended."""
@@ -110,18 +111,27 @@ class ConsensusObserver:
             self._awaiting[fact.block].remove(index)
             self._arrived_ms.append(now - self.seen_ms[fact.block])
 
-    def _on_final(self, _now: int, index: int, fact: NewFinal) -> None:
+    def _on_final(self, now: int, index: int, fact: NewFinal) -> None:
         if index in self.crooked:
             return
         self.compare(index, fact.point)
+        final_at = now
         if isinstance(node := self.world.nodes[index].machine, ConsensusOnlyNode):
+            # A node reports finality when the next slot starts, but its status shows it with the block that brings it.
+            final_at = self.seen_ms.get(node.participant.next()[0].id, now)
             for before, after in pairwise(node.participant.next()[0].recent):
                 if before.key_of.keys() != after.key_of.keys():
                     self.handovers[after.epoch, after.block] = before, after
         if fact.point.hour > self.final_epoch:
             self._final_lags += [self.epoch - epoch for epoch in range(self.final_epoch + 1, fact.point.hour + 1)]
+            self._final_ms += [
+                self._age_ms(final_at, epoch) for epoch in range(self.final_epoch + 1, fact.point.hour + 1)
+            ]
             self.recoveries += fact.point.hour - self.final_epoch > STALL_EPOCHS
             self.last = fact
+
+    def _age_ms(self, now: int, epoch: int) -> int:
+        return now - self.begun - epoch * self.epoch_ms
 
     def compare(self, index: int, point: Point) -> None:
         """Set `conflict` unless a node's final checkpoint and the newest one of any node are on the same branch."""
@@ -201,6 +211,8 @@ class ConsensusObserver:
         server = self.society.spec.server
         spread = sorted(self.spread_ms)
         lags = sorted(self.lags)
+        waits = self._final_ms + [self._age_ms(self.world.now, self.epoch - age) for age in self._overdue_checkpoints()]
+        waits_s = sorted(round(ms / 1000) for ms in waits)
         half = len(self.weights) // 2
         grown = (self.weights[-1] - self.weights[half]) / max(1, len(self.weights) - 1 - half) if self.weights else 0.0
         voters = [len(self.society.spec.founders), *(sample.voters for sample in self.samples)]
@@ -215,6 +227,7 @@ class ConsensusObserver:
             "fallback_share": round(sum(block.rank == SERVER_RANK for block in chain) / max(1, len(chain)), 4),
             "final_hour": min((node.participant.final.hour for node in self.honest), default=0),
             "final_lag_hours": {"p50": _percentile(lags, 50), "max": _percentile(lags, 100)},
+            "finality_s": {"p50": _percentile(waits_s, 50), "max": _percentile(waits_s, 100)},
             "checkpoints_final": self.final_epoch,
             "checkpoints_overdue": len(self._overdue_checkpoints()),
             "slowest_node_lag_hours": max((sample.slowest_lag for sample in self.samples), default=0),

@@ -58,9 +58,9 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
             caption,
             (
                 Panel(
-                    Axis("seconds since the block first appeared", 0),
+                    Axis("seconds since the block first appeared (log scale)", is_log=True),
                     Axis("% of arrivals", 0, 100),
-                    (cumulative("arrived", (ms / 1000 for ms in spread_ms)),),
+                    (cumulative("arrived", (max(1, ms) / 1000 for ms in spread_ms)),),
                 ),
             ),
         ),
@@ -89,8 +89,8 @@ def _timeline(observer: ConsensusObserver) -> Figure:
         return Series(label, "line", [(sample.epoch, getattr(sample, field)) for sample in samples])
 
     epochs = Axis("epoch", 0)
-    lag = Axis("epochs waiting for finality", 0, max([4, *(sample.slowest_lag for sample in samples)]))
-    counts = Axis("nodes", 0, max(4, len(observer.society.ids)))
+    lag = Axis("epochs waiting for finality", 0, 1.1 * max([4, *(sample.slowest_lag for sample in samples)]))
+    counts = Axis("nodes", 0, 1.1 * max(4, len(observer.society.ids)))
     stalled = [sample.epoch for sample in samples if sample.lag > USUAL_LAG]
     caption = "Finality never fell behind"
     if stalled:
@@ -116,7 +116,10 @@ def _describe_finality(numbers: Mapping[str, Any]) -> str:
             f"finality is stalled: {overdue} checkpoint(s) after epoch {numbers['checkpoints_final']} are overdue, "
             f"and the longest wait is {lag['max']} epochs so far"
         )
-    return f"checkpoints are final a median of {lag['p50']} epoch(s) later, {lag['max']} at the most"
+    return (
+        f"checkpoints are final a median of {lag['p50']} epoch(s) later, {lag['max']} at the most; "
+        f"median time to finality: {numbers['finality_s']['p50']:,} s"
+    )
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
@@ -133,11 +136,10 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     spread = numbers["spread_ms"]
     by_rank = {int(rank): count for rank, count in numbers["by_rank"].items()}
     ranks = ", ".join(f"{count} at rank {rank}" for rank, count in by_rank.items() if rank != SERVER_RANK)
+    seconds = numbers["virtual_s"]
+    length = f"{seconds / 3600:.1f} hours" if seconds >= 3600 else f"{seconds / 60:.0f} minutes"
     lines = [
-        (
-            f"{numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}, "
-            f"{numbers['virtual_s'] / 3600:.1f} hours: {outcome(numbers)}"
-        ),
+        (f"{numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}, {length}: {outcome(numbers)}"),
         (
             f"{numbers['blocks']} blocks in {numbers['slots']} slots ({100 * numbers['filled']:.1f} %), "
             f"{numbers['forked']} on other branches; longest gap: {numbers['longest_gap_slots']} slot(s)"

@@ -19,7 +19,7 @@ from typing import Any, Final
 from consensus.ids import NodeId
 from consensus.members.tally import Work
 from consensus.params import RULES_2
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.catalogue import MINUTE, Options, Scenario, UnknownScenarioError, count_share
 from netsim.consensus import clubs
 from netsim.consensus.checks import FILLED, LAG_EPOCHS, CrookedCaught, Filled, Finalises, NobodyFaulted, NoConflict
 from netsim.consensus.equivocators import Equivocator, PartitionSpan, TwoFacedVoter
@@ -62,7 +62,9 @@ class ConsensusScenario:
 
 def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a two-way partition for the middle third of the run, or several shorter ones."""
-    count = nodes * options["share"] // 100
+    count = count_share(nodes, "share", options["share"])
+    if not count:
+        return ()
     one = tuple(range(count))
     other = tuple(range(count, nodes))
     times = max(1, options["times"])
@@ -79,13 +81,13 @@ def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 def _dead(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a fault that removes `dead` per cent of the nodes after one epoch, sparing the fallback proposer."""
     del ms
-    count = nodes * options["dead"] // 100
+    count = count_share(nodes, "dead", options["dead"])
     return (Gone(tuple(range(nodes - count, nodes)), epoch_ms(options)),) if count else ()
 
 
 def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return faults that remove `lost` per cent of the nodes evenly over the run, sparing the fallback proposer."""
-    count = nodes * options["lost"] // 100
+    count = count_share(nodes, "lost", options["lost"])
     return tuple(Gone((nodes - 1 - turn,), ms * (2 * turn + 1) // (2 * count)) for turn in range(count))
 
 
@@ -103,6 +105,8 @@ def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return faults that set a third of the clocks forward and a third back by `skew` seconds, with 50 ppm of drift."""
     del ms
+    if not options["skew"]:
+        return ()
     sign = (1, -1, 0)
     slot = params_from_options(options).slot_ms
     steps = [StepClock(node, slot, sign[node % 3] * 1000 * options["skew"]) for node in range(nodes) if sign[node % 3]]
@@ -112,11 +116,7 @@ def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 def _slow_links(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a fault that slows the last nodes (the fallback proposer is the first), unless all nodes are slow."""
     del ms
-    count = nodes * options["share"] // 100
-    if options["share"] and not count:
-        raise UnknownScenarioError(
-            f"{options['share']} per cent of {nodes} nodes is less than one node: increase share or --nodes"
-        )
+    count = count_share(nodes, "share", options["share"]) if options["latency_ms"] else 0
     return (Slow(tuple(range(nodes - count, nodes)), 0, options["latency_ms"]),) if 0 < count < nodes else ()
 
 
@@ -160,12 +160,19 @@ def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
     return CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
 
 
+def is_only_faults(scenario: Scenario, options: Options) -> bool:
+    """Return whether a scenario has no liars, newcomers or other events outside its fault plan."""
+    own = CONSENSUS_SCENARIOS[scenario.name]
+    has_others = any(options.get(name) for name in ("crooked", "lies_from", "guests", "dismissed", "admitted"))
+    return not (has_others or own.kills_leaders or own.is_of_links)
+
+
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     """Build a consensus simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
-    spec = replace(params_from_options(options), voter_hours=0)  # all nodes may vote immediately
+    spec = replace(params_from_options(options), voter_hours=options.get("voter_hours", 0))
     least = -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
     if recipe.duration_ms < least * MINUTE:
         raise UnknownScenarioError(
@@ -180,7 +187,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         society.rules = replace(society.rules, prove=hashed_proof, verify_proof=verify_hashed_proof)
     sitting.membership(society, recipe.duration_ms, options)
     plan = Plan((*own_faults(recipe), *recipe.plan.faults))
-    crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
+    crooked = frozenset(range(nodes - count_share(nodes, "crooked", options.get("crooked", 0)), nodes))
     two_faced = frozenset({founders - 1} if options.get("lies_from") else ())
     number = {node: index for index, node in enumerate(society.ids)}
 
@@ -198,7 +205,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
             return TwoFacedVoter(build, records, _splits(plan, society, recipe.duration_ms), options["lies_from"])
         return build(records)
 
-    world = World(recipe.seed, make, _links(options), recorded=recorded)
+    world = World(recipe.seed, make, _links(sitting, options), recorded=recorded)
     chronicle = ConsensusObserver(world, society, crooked | two_faced)
     erasable = ErasableKeys(world, society)
     life = ClubLife(world, society, plan)
@@ -252,10 +259,11 @@ def _restart(world: World, index: int) -> None:
     world.start(world.nodes[index])
 
 
-def _links(options: Options) -> LinkModel:
+def _links(scenario: ConsensusScenario, options: Options) -> LinkModel:
     """Return the link model. It applies `latency_ms` to all links unless `share` limits it to some nodes."""
     latency = options.get("latency_ms", 0)
-    return replace(LINKS, latency_ms=latency) if latency and options.get("share", 100) == 100 else LINKS
+    is_limited = scenario.is_of_links and options["share"] != 100
+    return replace(LINKS, latency_ms=latency) if latency and not is_limited else LINKS
 
 
 def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) -> None:
@@ -274,6 +282,7 @@ def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) 
             victim = world.by_id[NodeId(drawn[0])]
             world.stop_node(victim.index, "it would have led")
             world.counts["leaders killed"] += 1
+            world.affect("leaders killed", victim.index)
             world.at(world.now + slot // 2, lambda: world.start(victim))
 
     world.every(slot, strike, start=world.now + epoch - 1)

@@ -16,6 +16,9 @@ from netsim.engine.world import StateMachineError, World
 
 CUT_EVIDENCE: Final = ("frames sent into a cut", "frames lost to a cut", "dials into a cut")
 
+NO_EFFECT: Final = frozenset({"FaultsTook", "LinksTook", "LiesTold", "AttackTook"})
+"""The checks whose failure is no bug: the intended faults or attacks did not occur."""
+
 Report: TypeAlias = Callable[[int, str], None]
 """Reports a violation, given the node (or -1 for the whole network) and a message."""
 
@@ -60,7 +63,7 @@ def judge(world: World, until: int, checks: Sequence[Check]) -> Broken | None:
     if not broken:
         for check, report in reports:
             check.end(world, report)
-    return broken[0] if broken else None
+    return min(broken, key=lambda one: one.check in NO_EFFECT, default=None)
 
 
 class TimeForward(Check):
@@ -93,7 +96,8 @@ class FaultsTook(Check):
     def end(self, world: World, report: Report) -> None:
         """Report each kind of planned fault that never happened, and cuts that blocked no traffic."""
         for counter in self.planned:
-            if not world.counts[counter]:
-                report(-1, f"{counter} were planned, but none happened")
+            if not world.effective(counter):
+                outcome = "had an effect" if world.counts[counter] else "happened"
+                report(-1, f"{counter} were planned, but none {outcome}")
         if self.cuts and not any(world.counts[counter] for counter in CUT_EVIDENCE):
             report(-1, "a cut was planned, but it never blocked a frame or a dial")

@@ -1,7 +1,8 @@
 """Fault injection, with one function per fault. netsim.engine.faults schedules them from a plan.
 
 Each function increments a counter in `World.counts`, so that a run can prove that its faults happened. A fault without
-effect, such as crashing a stopped node, is not counted.
+effect, such as crashing a stopped node, is not counted. Some have an effect only if their node runs afterwards, or
+writes to its full disk: `World.affect` records that condition.
 
 * A crash loses everything that was not persisted. The store commits whole transactions, so writes are atomic. `torn`
   models a faulty disk: "lost" undoes the last write although the messages after it were sent, and "half" truncates its
@@ -14,6 +15,7 @@ effect, such as crashing a stopped node, is not counted.
 
 from collections.abc import Iterable
 from functools import partial
+from math import inf
 from typing import NamedTuple
 
 from netsim.engine.clocks import Clock
@@ -57,6 +59,7 @@ def crash(world: World, index: int, torn: str = "") -> None:
         _tear(node, torn)
         world.counts["torn writes"] += 1
     world.counts["crashes"] += 1
+    world.affect("crashes", index)
     world.note(index, Crashed())
 
 
@@ -92,6 +95,7 @@ def freeze(world: World, index: int, duration: int) -> None:
     if not node.up or node.frozen:
         return
     world.counts["freezes"] += 1
+    world.affect("freezes", index)
     node.frozen = True
     node.handle = None
     world.at(world.now + duration, partial(_thaw, world, node, node.life))
@@ -105,6 +109,7 @@ def fill_disk(world: World, index: int, *, full: bool) -> None:
     """Make a node's disk full, so that its writes fail, or give it space again."""
     world.nodes[index].disk_full = full
     world.counts["full disks"] += full
+    world.affect("full disks", index, inf)
 
 
 def step_clock(world: World, index: int, delta: int) -> None:
@@ -112,6 +117,7 @@ def step_clock(world: World, index: int, delta: int) -> None:
     node = world.nodes[index]
     clock = _clock(world, index)
     world.counts["clock steps"] += 1
+    world.affect("clock steps", index, node.events)
     _slew(world, node, clock, clock.step(world.now, delta))
     if node.up:
         world.agenda.push(world.now, (node, ClockStepped(delta), node.life))
@@ -121,6 +127,7 @@ def drift_clock(world: World, index: int, ppm: int) -> None:
     """Make a node's clock drift by `ppm` from now on."""
     clock = _clock(world, index)
     world.counts["clock drifts"] += 1
+    world.affect("clock drifts", index, inf if ppm == clock.drift_ppm else world.nodes[index].events)
     _slew(world, world.nodes[index], clock, clock.drift(world.now, ppm))
 
 
@@ -128,13 +135,18 @@ def slow(world: World, nodes: Iterable[int], more_ms: int) -> None:
     """Add `more_ms`, which may be negative, to the one-way latency of the nodes' connections."""
     world.counts["slow links"] += more_ms > 0
     for index in nodes:
+        if more_ms > 0:
+            world.affect("slow links", index, world.nodes[index].events)
         world.circuits.slow(world.nodes[index], more_ms)
 
 
 def cut(world: World, name: str, sources: Iterable[int], targets: Iterable[int]) -> None:
     """Block traffic from `sources` to `targets` until `heal` is called with the same name."""
     world.counts["cuts"] += 1
-    world.circuits.cut(name, frozenset(sources), frozenset(targets), world.nodes)
+    near, far = frozenset(sources), frozenset(targets)
+    for index in near | far:
+        world.affect("cuts", index, world.nodes[index].events if len(near | far) > 1 else inf)
+    world.circuits.cut(name, near, far, world.nodes)
     world.note(-1, ReachChanged())
 
 

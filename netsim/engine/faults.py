@@ -1,19 +1,22 @@
 """Fault plans: lists of timed faults that are validated before the run starts.
 
-Times are milliseconds from the start of the simulation, and nodes are given by index. In TOML, each fault is a table
-with the fields of its class in netsim.engine.fault_types:
+Times count from the start of the simulation, and nodes are given by index. In TOML, each fault is a table with the
+fields of its class in netsim.engine.fault_types. A time is a duration with a unit, or a number of milliseconds:
 
     [[crash]]
     node = 3
-    at = 10_000
+    at = "4m"
     down_ms = 60_000
 
 `expand` turns random faults (`Churn`, `MassRestart`) into individual crashes, so that shrinking can remove them one by
 one.
 """
 
+import re
 import tomllib
+from argparse import ArgumentTypeError
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import MISSING, asdict, dataclass, fields
 from functools import partial
 from typing import Final
@@ -50,6 +53,7 @@ from netsim.engine.fault_types import (
 from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
+from node.value_parsers import duration
 
 
 class InvalidPlanError(LucidError):
@@ -109,11 +113,27 @@ def from_fields(kind: type[Fault], entry: object) -> Fault:
             if not (isinstance(value, list) and all(type(item) is int for item in value)):
                 raise InvalidPlanError(f"{name} must be a list of node indices")
             values[name] = tuple(value)
+        elif isinstance(value, str) and (name in {"at", "until"} or name.endswith("_ms")):
+            values[name] = _parse_time(name, value)
         elif type(value) is not (expected := str if known[name].type is str else int):
             raise InvalidPlanError(f"{name} must be {'text' if expected is str else 'a whole number'}")
         else:
             values[name] = value
     return kind(**values)  # type: ignore[arg-type] # checked against the fields just above
+
+
+def _parse_time(name: str, text: str) -> int:
+    """Return a duration in milliseconds. It needs a unit, because other commands take a bare number as seconds."""
+    sign = -1 if text.startswith("-") else 1
+    plain = text.removeprefix("-").strip()
+    if short := re.fullmatch(r"(\d+) ?ms|0 ?[smhd]", plain):
+        return sign * int(short[1] or 0)
+    if re.search("[a-z]$", plain):
+        with suppress(ArgumentTypeError):
+            return sign * round(1_000 * duration(plain))
+    raise InvalidPlanError(
+        f'{name} must be a whole number of milliseconds, or a duration such as "90s", "4m" or "1h30m", not "{text}"'
+    )
 
 
 def table_of(fault: Fault) -> str:
@@ -158,7 +178,7 @@ def describe_late_fault(fault: Fault, duration_ms: int) -> str:
     """Return the message for a fault that starts after the end of a run."""
     return (
         f"{_name(fault)}: the run ends earlier, at {duration_ms} ms: "
-        "lower `at` (milliseconds from the start), or increase the minutes"
+        "lower `at` (a number counts milliseconds from the start), or increase the minutes"
     )
 
 

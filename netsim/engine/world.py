@@ -102,6 +102,8 @@ class World:
         self.nodes: list[Node] = []
         self.by_id: dict[NodeId, Node] = {}
         self.counts: Counter[str] = Counter()
+        self._struck: dict[str, dict[int, float]] = {}
+        """For each fault counter and node, the number of handled events beyond which the fault has affected it."""
         self.facts: Counter[type] = Counter()
         self.stopping = False
         self._last_entry: Entry = (None, None, None)
@@ -153,6 +155,20 @@ class World:
         codes.update(array("q", self._codes).tobytes())
         frames.update(b"".join(self._frames))
         return blake3(codes.digest() + frames.digest()).hexdigest()
+
+    def affected(self, *counters: str) -> set[int]:
+        """Return the nodes on which a fault had an effect: one with these counters, or else any."""
+        struck = (self._struck.get(counter, {}) for counter in counters or self._struck)
+        return {index for nodes in struck for index, events in nodes.items() if self.nodes[index].events > events}
+
+    def effective(self, counter: str) -> int:
+        """Return a fault counter, or 0 if none of its faults affected a node."""
+        return self.counts[counter] if counter not in self._struck or self.affected(counter) else 0
+
+    def affect(self, counter: str, index: int, after_events: float = -1) -> None:
+        """Record that a fault affects a node, once the node has handled more than `after_events` events."""
+        nodes = self._struck.setdefault(counter, {})
+        nodes[index] = min(after_events, nodes.get(index, after_events))
 
     # Setup
 
@@ -293,6 +309,7 @@ class World:
 
     def _apply(self, node: Node, actions: Sequence[machine.Action]) -> None:
         if node.disk_full and any(type(action) is machine.Persist for action in actions):
+            self.affect("full disks", node.index)
             self.stop_node(node.index, "the disk is full")
             return
         pipes = node.pipes

@@ -31,6 +31,8 @@ from node.overlay.peer import Peer
 
 BYTES_S: Final = {724: 600, 2_214: 340, 90_000: 50, 378_000: 10}
 """Bytes per second for an idle desktop, typing, scrolling and video, each with its share of the time in thousandths."""
+FOUND_LEAST: Final = 95
+"""The percentage of session lookups that must succeed."""
 SETTLED_MS: Final = 2 * 60_000
 """The time after its start by which a host has certainly joined and published its address."""
 TRY_MS: Final = 5_000
@@ -241,6 +243,8 @@ class Desktops:
 
         return {
             "sessions": counted.opened,
+            "look_ups": counted.settled,
+            "look_ups_found": counted.resolved,
             "found": len(first),
             "found_ms": {"p50": middle(first, 0.5), "p90": middle(first, 0.9)},
             "lines_broken": counted.broken,
@@ -266,5 +270,5 @@ class HostsFound(Check):
         """Compare the share of successful lookups with the minimum."""
         del world
         counted = self._desktops.counted
-        if counted.opened and (100 * counted.resolved < 95 * counted.settled or not counted.resolved):
+        if 100 * counted.resolved < FOUND_LEAST * counted.settled:
             report(-1, f"{counted.resolved} of {counted.settled} session lookups returned the host's address")

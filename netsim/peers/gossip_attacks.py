@@ -17,7 +17,7 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import NodeId
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError, keys_of
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share, keys_of
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.fault_types import Slow
 from netsim.engine.faults import apply
@@ -222,7 +222,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
         raise UnknownScenarioError(
             f"a gossip attack requires a rate of at least 1 message per 100 s and at least {DIALS // 2} honest nodes"
         )
-    count = recipe.nodes * options["sybils"] // 100
+    count = count_share(recipe.nodes, "sybils", options["sybils"])
     keys = [keys_of(recipe.seed, number) for number in range(recipe.nodes + count)]
     ids = [NodeId(pair.public) for pair in keys]
     honest = ids[: recipe.nodes]

@@ -7,7 +7,17 @@ from typing import Any
 
 from consensus.ids import NO_NETWORK, NodeId
 from consensus.signing import KeyPair
-from netsim.catalogue import MINUTE, SAMPLES, SEEDS, Options, Scenario, keys_of, named
+from netsim.catalogue import (
+    MINUTE,
+    SAMPLES,
+    SEEDS,
+    Options,
+    Scenario,
+    UnknownScenarioError,
+    count_share,
+    keys_of,
+    named,
+)
 from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward
 from netsim.engine.faults import apply
 from netsim.engine.nodes import Make
@@ -98,9 +108,17 @@ def _cast(recipe: Recipe, scenario: Scenario, options: Options, pairs: list[KeyP
 
     For a targeted attack, replace their keys in `pairs` with keys whose IDs are close to the target.
     """
-    count = recipe.nodes * options.get("adversaries", 0) // 1000
     able = range(min(SEEDS, recipe.nodes), recipe.nodes)
-    hostile = dict.fromkeys(sorted(derive(recipe.seed, "adversaries").sample(able, min(count, len(able)))))
+    least = 2 if scenario.is_aimed else 1
+    if options.get("adversaries") and len(able) < least:
+        raise UnknownScenarioError(
+            f"the first {SEEDS} nodes are bootstrap nodes, which neither attack nor are a target: "
+            f"use --nodes {SEEDS + least} or more"
+        )
+    count = count_share(recipe.nodes, "adversaries", options.get("adversaries", 0), 1000)
+    hostile = dict.fromkeys(
+        sorted(derive(recipe.seed, "adversaries").sample(able, min(count, max(0, len(able) + 1 - least))))
+    )
     target = next((number for number in able if number not in hostile), 0)
     if scenario.is_aimed and hostile:
         aim = point(CONTENT) if scenario.adversary is ContentEclipse else key_position(NodeId(pairs[target].public))

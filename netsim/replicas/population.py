@@ -231,6 +231,7 @@ class Population:
         self.holders.pop(index, None)
         self.world.stop_node(index, "departed")
         node.gone = True
+        self.world.affect("departures", index)
         self.disks[node.id].clear()
         self.census.depart(index)
 
@@ -262,6 +263,7 @@ class Population:
     def _lose_disk(self, index: int) -> None:
         """Erase a storage node's disk. The node notices when it is challenged."""
         self.world.counts["disks lost"] += 1
+        self.world.affect("disks lost", index)
         self.disks[self.world.nodes[index].id].clear()
         for chunk in list(self.census.held.get(index, ())):
             self.census.spoil(index, chunk)
@@ -280,6 +282,7 @@ class Population:
                     if root in disk:
                         disk.rotten[root] = max(1, self.options["chunk_mb"] * 1_000_000 // SEGMENT_BYTES)
                 self.world.counts["replicas damaged"] += 1
+                self.world.affect("replicas damaged", index)
                 self.census.spoil(index, chunk)
 
     # Planned faults
@@ -324,6 +327,7 @@ class Population:
         self.disks[self.world.nodes[index].id].is_missing = fact.is_missing
         if fact.is_missing:
             self.world.counts["missing disks"] += 1
+            self.world.affect("missing disks", index)
             if fact.is_lost:
                 self._lose_disk(index)
         self._reach_changed(index)

@@ -20,15 +20,17 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import LucidError
+from netsim.catalogue import SCENARIOS
 from netsim.results.comparison import is_counter, leaves
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
+from netsim.results.metrics import Metric
 from netsim.results.significance import Estimate, estimate
+from netsim.results.verdict import PHRASES, conclude_batch, describe_evidence, sum_affected
 from netsim.scenario_kinds import kind_of
 
 FILE: Final = "seeds.json"
 PROGRESS: Final = re.compile(r"(\d+\.\d) %\n")
 """Matches a line of `run --progress`."""
-ROW: Final = "share of slots divided by share of work"
 MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s"})
 """The metrics that depend on the computer and differ in every run."""
 
@@ -43,11 +45,6 @@ class Batch(NamedTuple):
     results: tuple[Mapping[str, Any], ...]
     partial: bool
     """Whether some seeds have no result."""
-
-    @property
-    def ok(self) -> bool:
-        """Whether every invariant held in every run."""
-        return not self.partial and all(result["ok"] for result in self.results)
 
 
 def play(
@@ -150,6 +147,7 @@ def merge_results(batch: Batch) -> dict[str, Any]:
     """Return a batch as JSON data: its settings, each run's result and each metric's statistics."""
     first = batch.results[0]
     over: dict[str, Estimate] = {name: estimate(values) for name, values in figures(batch.results).items()}
+    pooled = kind_of(first["scenario"]).weigh(batch.results) if first["scenario"] in SCENARIOS else []
     return {
         "scenario": first["scenario"],
         "nodes": first["nodes"],
@@ -157,9 +155,10 @@ def merge_results(batch: Batch) -> dict[str, Any]:
         "faults": first.get("faults", []),
         "virtual_s": first["virtual_s"],
         "seeds": [result["seed"] for result in batch.results],
-        "ok": batch.ok,
         "partial": batch.partial,
-        "broken": {str(result["seed"]): result["broken"]["check"] for result in batch.results if result.get("broken")},
+        **conclude_batch(batch.results, pooled, is_partial=batch.partial),
+        "affected": sum_affected(batch.results),
+        "network_create": first.get("network_create"),
         "figures": {name: one._asdict() for name, one in over.items()},
         "runs": list(batch.results),
     }
@@ -167,25 +166,34 @@ def merge_results(batch: Batch) -> dict[str, Any]:
 
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal: the key metrics, and where to find the others."""
-    state = "partial" if numbers["partial"] else "every invariant held" if numbers["ok"] else "BROKEN"
+    seeds = len(numbers["seeds"])
     summary: list[SummaryItem] = [
-        f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['seeds'])} seeds: {state}"
+        f"{numbers['scenario']}, {numbers['nodes']} nodes, {seeds} seeds: {PHRASES[numbers['verdict']]}"
     ]
     summary += [f"seed {seed}: {check} failed" for seed, check in numbers["broken"].items()]
     rows = [("", "mean", "95 % interval", "min", "max", "")]
-    for name, meaning in _key_metrics(numbers):
+    for name, metric in key_metrics(numbers).items():
         one = numbers["figures"][name]
-        low = one["low"] if one["least"] < 0 else max(0.0, one["low"])
-        high = one["high"]
-        interval = "" if one["least"] == one["most"] else f"{low:,.4g} … {high:,.4g}"
-        rows.append((name, f"{one['mean']:,.5g}", interval, f"{one['least']:,.5g}", f"{one['most']:,.5g}", meaning))
+        mean, least, most = (metric.format(one[field]) for field in ("mean", "least", "most"))
+        rows.append((metric.title, mean, format_interval(metric, one), least, most, metric.unit))
     left = len(numbers["figures"]) - len(rows) + 1
     more = f"{left} more metrics: use --json to print them, or --out to write a report"
-    return lines_of([*summary, SummaryTable(rows, frozenset({0, 5})), more])
+    return lines_of([*summary, SummaryTable(rows, frozenset({0, 5})), more, *describe_evidence(numbers)])
 
 
-def _key_metrics(numbers: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the key metrics that all runs have, with descriptions. An economy scenario has one per table row."""
-    rows = [(name, ROW) for name in numbers["figures"] if name.startswith("rows.") and name.endswith(".ratio")]
+def format_interval(metric: Metric, one: Mapping[str, Any]) -> str:
+    """Format the confidence interval of a key metric. One seed has none, and equal values need none."""
+    if one["least"] == one["most"]:
+        return "unknown" if one["seeds"] == 1 else ""
+    return f"{metric.format(max(0.0, one['low']))} … {metric.format(one['high'])}"
+
+
+def key_metrics(numbers: Mapping[str, Any]) -> dict[str, Metric]:
+    """Return the key metrics that all runs of a batch have. An economy scenario has one per table row."""
+    rows = {
+        name: Metric(name.removeprefix("rows.").removesuffix(".ratio"), "share of slots per share of work")
+        for name in numbers["figures"]
+        if name.startswith("rows.") and name.endswith(".ratio")
+    }
     decides = kind_of(numbers["scenario"]).decides
-    return rows + [(name, meaning) for name, meaning in decides.items() if name in numbers["figures"]]
+    return rows | {name: metric for name, metric in decides.items() if name in numbers["figures"]}

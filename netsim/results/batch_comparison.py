@@ -11,6 +11,7 @@ from netsim.results.batch import MACHINE, figures
 from netsim.results.comparison import SETTINGS, faults_differ, set_differently
 from netsim.results.lines import SummaryTable
 from netsim.results.significance import LEVEL, Estimate, estimate, holm, min_p_value, p_value, seeds_needed
+from netsim.results.verdict import TOO_FEW_SAMPLES
 
 
 class FigureRow(NamedTuple):
@@ -45,6 +46,13 @@ class BatchComparison(NamedTuple):
     needed: int | None
     rows: list[FigureRow]
 
+    @property
+    def verdict(self) -> str:
+        """Whether the batches differ: "differs", "no difference found", or "inconclusive" with too few seeds."""
+        if any(row.differs for row in self.rows):
+            return "differs"
+        return "no difference found" if self.needed is None else "inconclusive"
+
 
 def runs_of(numbers: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Return the runs of a batch, or a single result as a list of one."""
@@ -68,7 +76,9 @@ def compare_batches(a: Mapping[str, Any], b: Mapping[str, Any]) -> BatchComparis
     least = min_p_value(len(mine), len(other), paired=paired) * max(1, len(asked))
     needed = None if least < LEVEL else seeds_needed(max(1, len(asked)))
     rows = [FigureRow(name, estimate(ours[name]), estimate(theirs[name]), corrected.get(name)) for name in names]
-    return BatchComparison(_differences(mine[0], other[0], mine, other), paired, needed, rows)
+    differ = _differences(mine[0], other[0], mine, other)
+    differ += [f"{name} was interrupted" for name, side in (("A", a), ("B", b)) if side.get("partial")]
+    return BatchComparison(differ, paired, needed, rows)
 
 
 def _differences(
@@ -84,7 +94,7 @@ def _differences(
         f"in {name}, seed {run['seed']} failed {run['broken']['check']}"
         for name, runs in (("A", mine), ("B", other))
         for run in runs
-        if run.get("broken")
+        if run.get("broken") and run["broken"]["check"] != TOO_FEW_SAMPLES
     ]
 
 
@@ -96,8 +106,14 @@ def summarize(compared: BatchComparison) -> tuple[list[str], SummaryTable]:
     )
     if compared.needed is not None:
         lines.append(
-            "too few seeds for a significant result: with this many metrics, "
+            "inconclusive: too few seeds for a significant result: with this many metrics, "
             f"both sides need at least {compared.needed}"
+        )
+    else:
+        count = sum(row.differs for row in compared.rows)
+        lines.append(
+            f"{count} of {len(compared.rows)} metrics differ significantly (p < {LEVEL}); "
+            "for the others, ± (the 95 % interval) shows how large a difference could be hidden"
         )
     rows = [("", "A", "B", "B / A", "p-value", "")]
     for row in compared.rows:

@@ -31,6 +31,8 @@ font:12px system-ui,sans-serif;background:var(--paper)}
 .chart .mid{text-anchor:middle}.chart .grid{stroke:var(--line)}.chart .mark{stroke:var(--quiet);stroke-dasharray:2 3}
 .chart .s0{--c:var(--c0)}.chart .s1{--c:var(--c1)}.chart .s2{--c:var(--c2)}.chart .s3{--c:var(--c3)}
 .chart .way{fill:none;stroke:var(--c);stroke-width:2;stroke-linejoin:round}.chart .bar{fill:var(--c);opacity:.75}
+.chart .way.under{stroke-width:8;opacity:.35}.chart .way.over{stroke-dasharray:4 5}
+.chart .way.over.s3{stroke-dasharray:2 12}
 .chart .dot{fill:var(--c);opacity:.7}
 """
 
@@ -48,7 +50,9 @@ class Axis:
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """A data series, drawn as a line, steps (each value holds until the next point), bars or dots."""
+    """A data series. Its kind is line, step (each value holds until the next point), bars, dots, linked dots, or
+    ranges (each pair of points is one vertical line).
+    """
 
     label: str
     kind: str
@@ -213,8 +217,15 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
             f'y="{box["top"] + 14 + 16 * number}">{html.escape(label)}</text>'
         )
     for number, one in enumerate(panel.series):
-        parts += _marks(one, f"s{number % 4}", x, y, box)
+        parts += _marks(one, f"s{number % 4}{stroke_of(panel, number)}", x, y, box)
     return parts, box
+
+
+def stroke_of(panel: Panel, number: int) -> str:
+    """Return the CSS class that keeps a line visible where others have the same values: wide below, dashed on top."""
+    if sum(series.kind in {"line", "step"} for series in panel.series) < 2:
+        return ""
+    return " under" if number == 0 else " over" if number > 1 else ""
 
 
 def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> Iterable[str]:
@@ -222,6 +233,12 @@ def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> 
     match one.kind:
         case "dots":
             yield from (f'<circle class="dot {colour}" cx="{x(a)}" cy="{y(b)}" r="3"/>' for a, b in one.points)
+        case "linked dots":
+            for kind in ("line", "dots"):
+                yield from _marks(replace(one, kind=kind), colour, x, y, box)
+        case "ranges":
+            for start in range(0, len(one.points), 2):
+                yield from _marks(replace(one, kind="line", points=one.points[start : start + 2]), colour, x, y, box)
         case "bars":
             gaps = [b[0] - a[0] for a, b in zip(one.points, one.points[1:], strict=False)]
             wide = 0.8 * min([x(a + gap) - x(a) for (a, _), gap in zip(one.points, gaps, strict=False)] + [60.0])

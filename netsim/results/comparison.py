@@ -21,7 +21,7 @@ from node.files.input_files import read_input
 from node.value_parsers import decode_text
 
 RESULT_BYTES_MAX: Final = 1 << 28
-COUNTERS: Final = ("network", "facts", "rejected")
+COUNTERS: Final = ("network", "facts", "rejected", "affected")
 SETTINGS: Final = ("scenario", "seed", "nodes")
 
 
@@ -153,6 +153,8 @@ def summarize(compared: Comparison) -> tuple[list[str], SummaryTable]:
     if not lines:
         lines = ["the same settings"]
     lines.append("identical traces" if compared.same_trace else "different traces")
+    if not compared.same_trace:
+        lines.append("inconclusive: with one run on each side, any difference can be chance. Compare runs with --seeds")
     rows = [("", "A", "B", "B / A")]
     rows += [
         (

@@ -6,10 +6,11 @@ from typing import Any
 
 from netsim.catalogue import SCENARIOS
 from netsim.results.chart import Figure, read, svg
-from netsim.results.comparison import InvalidResultError, format_metric, leaves
+from netsim.results.comparison import InvalidResultError, leaves
 from netsim.results.lines import SummaryTable
 from netsim.results.page import (
     NAME,
+    TESTNET,
     answer,
     document,
     render_chart_grid,
@@ -19,6 +20,7 @@ from netsim.results.page import (
     render_table,
     text,
 )
+from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS
 
 
@@ -51,6 +53,13 @@ def page(
             f'<div class="figures">{"".join(heads)}</div>',
             render_list("Compared", summary),
             "<h2>Key metrics</h2>" + _key_metrics(sides),
+            *(
+                render_list(
+                    f"Evidence for {letter}", [*describe_evidence(side), f"{TESTNET}: {side['network_create']}"]
+                )
+                for letter, side in zip("AB", sides, strict=True)
+                if side.get("network_create")
+            ),
             *([f"<h2>Charts</h2>{render_chart_grid(pairs)}"] if pairs else []),
             render_details("All metrics", render_table(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
         ],
@@ -94,8 +103,8 @@ def _key_metrics(sides: Sequence[Mapping[str, Any]]) -> str:
     ]
     kinds = [KINDS[SCENARIOS[side["scenario"]].kind] for side in sides if side["scenario"] in SCENARIOS]
     rows = [
-        (f"{name}, {meaning}", *(format_metric(one.get(name)) for one in known))
-        for name, meaning in (kinds[0].decides if kinds else {}).items()
+        (f"{metric.title} ({metric.unit})", *(metric.format(one[name]) if name in one else "–" for one in known))
+        for name, metric in (kinds[0].decides if kinds else {}).items()
         if any(name in one for one in known)
     ]
     return render_table(("metric", "A", "B"), rows, 1)

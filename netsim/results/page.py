@@ -14,15 +14,18 @@ from typing import Any, Final
 from netsim.catalogue import MINUTE, named
 from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
-from netsim.results.batch import FILE, folder
+from netsim.results.batch import FILE, folder, format_interval
 from netsim.results.chart import STYLE, Figure, read, svg
 from netsim.results.comparison import format_metric, leaves
 from netsim.results.lines import SummaryItem, SummaryTable
 from netsim.results.live import format_duration
+from netsim.results.metrics import Metric
 from netsim.results.run import capitalise
+from netsim.results.verdict import INCONCLUSIVE, describe_evidence, verdict_of
 from netsim.scenario_kinds import KINDS
 
 NAME: Final = "report.html"
+TESTNET: Final = "to create this network"
 _HERE: Final = Path(__file__).parent
 _TIME_FIELD: Final = re.compile(r"\b(at|until|\w+(?=_ms))(?:_ms)? = (-?)(\d{4,})")
 """Matches a field of a formatted fault that holds a second or more, in milliseconds."""
@@ -43,6 +46,7 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         f"<p>{_mark_code(text(capitalise(data['shows'])))}.{_faults_note(len(faults))}</p>",
         f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
         _key_metrics(numbers, kind.decides),
+        *([render_list("Evidence", evidence)] if (evidence := describe_evidence(numbers)) else []),
         *([_player(seen)] if seen and seen["hops"] else []),
         *([f"<h2>Charts</h2>{render_chart_grid(render_charts(figures))}"] if figures else []),
         *([] if many else ["<h2>Summary</h2>", *_render_summary(kind.report.summarize(numbers)[1:])]),
@@ -57,8 +61,18 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
             + render_list("Not modelled", data["leaves_out"]),
         ),
         "<h2>Reproduce this run</h2>" + _render_commands(numbers),
+        *([render_testnet([numbers["network_create"]])] if numbers.get("network_create") else []),
     ]
     return document(title, parts)
+
+
+def render_testnet(commands: Sequence[str]) -> str:
+    """Render the commands that create a real network with the simulated parameters."""
+    devnet = "<code>lucid-node devnet --network testnet.network</code>"
+    return (
+        f"<h2>Create this network</h2><pre>{text(chr(10).join(commands))}</pre>"
+        f"<p>To run its parameters with real nodes on this computer, use {devnet}.</p>"
+    )
 
 
 def _mark_code(escaped: str) -> str:
@@ -78,11 +92,6 @@ def _readable_fault(line: str) -> str:
 
 def _format_ms(ms: float) -> str:
     return format_duration(round(ms)) if ms >= MINUTE else f"{ms / 1000:g} s"
-
-
-def _format_card(name: str, value: float) -> str:
-    """Format a key metric, as a duration if it is a minute or more in milliseconds."""
-    return _format_ms(value) if re.search(r"_ms\b", name) and value >= MINUTE else format_metric(value)
 
 
 def document(title: str, parts: Sequence[str]) -> str:
@@ -119,9 +128,12 @@ def answer(numbers: Mapping[str, Any]) -> str:
     if numbers["ok"]:
         return "Every invariant held."
     broken = numbers["broken"]
+    word = "Inconclusive" if verdict_of(numbers) == INCONCLUSIVE else "Failed"
+    if not broken:
+        return f"{word}: see the evidence."
     if "runs" in numbers:
-        return "Failed: " + ", ".join(f"{check} with seed {seed}" for seed, check in broken.items())
-    return f"Failed: {broken['check']}: {broken['sentence']}." if broken else "A target was missed: see the metrics."
+        return f"{word}: " + ", ".join(f"{check} with seed {seed}" for seed, check in broken.items())
+    return f"{word}: {broken['check']}: {broken['sentence']}."
 
 
 def _render_summary(summary: Sequence[SummaryItem]) -> list[str]:
@@ -235,17 +247,20 @@ def render_chart_grid(parts: Sequence[str]) -> str:
     return f'<div class="figures">{"".join(parts)}</div>'
 
 
-def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
-    """Render the key metrics of a run under their names in result.json."""
-    known = dict(leaves(numbers))
-    if "runs" in numbers:
-        known = {name: figure["mean"] for name, figure in numbers["figures"].items()}
-    cards = [
-        (
-            f"<div><dt>{text(name)}</dt><dd><b "
-            f'data-name="{text(name)}">{_format_card(name, known[name])}</b><small>{text(meaning)}</small></dd></div>'
-        )
-        for name, meaning in decides.items()
-        if name in known
-    ]
+def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, Metric]) -> str:
+    """Render the key metrics of a run, or those of a batch with their intervals."""
+    estimates = numbers["figures"] if "runs" in numbers else {}
+    known = {name: one["mean"] for name, one in estimates.items()} or dict(leaves(numbers))
+    cards = []
+    for name, metric in decides.items():
+        if name in known:
+            interval = format_interval(metric, estimates[name]) if estimates else ""
+            value = metric.format(known[name])
+            unit = metric.unit + (f" (95 % interval: {interval})" if interval else "")
+            if not interval and re.search(r"_ms\b", name) and known[name] >= MINUTE:
+                value, unit = _format_ms(known[name]), ""
+            cards.append(
+                f'<div><dt>{text(metric.title)}</dt><dd><b data-name="{text(name)}">{value}</b>'
+                f"<small>{text(unit)}</small></dd></div>"
+            )
     return f'<dl class="cards">{"".join(cards)}</dl>' if cards else ""

@@ -7,7 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from netsim.results.chart import Figure, Panel, ticks, with_limits
+from netsim.results.chart import Figure, Panel, stroke_of, ticks, with_limits
 
 
 def can_draw() -> bool:
@@ -45,7 +45,7 @@ def _panel(axes: Any, panel: Panel) -> None:
         axes.text(0.5, 0.5, panel.empty, transform=axes.transAxes, ha="center", va="center", color="0.4")
         axes.set_axis_off()
         return
-    for one in panel.series:
+    for number, one in enumerate(panel.series):
         xs, ys = zip(*one.points, strict=True) if one.points else ((), ())
         match one.kind:
             case "bars":
@@ -58,8 +58,14 @@ def _panel(axes: Any, panel: Panel) -> None:
                 )
             case "dots":
                 axes.scatter(xs, ys, s=14, alpha=0.7, label=one.label)
+            case "linked dots":
+                axes.plot(xs, ys, marker="o", clip_on=False, label=one.label)
+            case "ranges":
+                axes.vlines(xs[::2], ys[::2], ys[1::2], color=f"C{number}", clip_on=False, label=one.label)
             case kind:
-                axes.plot(xs, ys, drawstyle="steps-post" if kind == "step" else "default", label=one.label)
+                styles = {" under": {"linewidth": 7, "alpha": 0.35}, " over": {"dashes": (3, 4 * number - 5)}}
+                stroke = styles.get(stroke_of(panel, number), {})
+                axes.plot(xs, ys, drawstyle="steps-post" if kind == "step" else "default", label=one.label, **stroke)
     for name, axis in (("x", panel.x), ("y", panel.y)):
         axes.set(
             **{

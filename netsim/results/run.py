@@ -14,6 +14,7 @@ from netsim.engine.world import World
 from netsim.results import png
 from netsim.results.chart import Figure, svg
 from netsim.results.lines import SummaryItem
+from netsim.results.verdict import PHRASES, describe_evidence, verdict_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,15 +71,16 @@ class Report(Protocol):
         """Return the text of report.md, given the names of the rendered charts."""
 
 
-def write(folder: Path, report: Report, stage: Any, run: Run) -> dict[str, Any]:
-    """Write a run's output directory and return its results. Raise OSError if writing fails."""
+def write(folder: Path, report: Report, stage: Any, run: Run, numbers: Mapping[str, Any]) -> None:
+    """Write a run's output directory. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
-    numbers = report.result(stage, run)
     (folder / "result.json").write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n")
     for name, rows in report.tables(stage).items():
         table(folder / name, rows)
-    (folder / "report.md").write_text(report.markdown(numbers, run, write_charts(folder, report.figures(stage))))
-    return numbers
+    text = report.markdown(numbers, run, write_charts(folder, report.figures(stage)))
+    evidence = "".join(f"- {line}\n" for line in describe_evidence(numbers))
+    testnet = f"To create a network with these parameters:\n\n    {numbers['network_create']}\n"
+    (folder / "report.md").write_text(f"{text}\nEvidence:\n\n{evidence}\n{testnet}")
 
 
 def write_charts(folder: Path, figures: Sequence[Figure]) -> list[str]:
@@ -105,6 +107,4 @@ def capitalise(sentence: str) -> str:
 
 def outcome(numbers: Mapping[str, Any]) -> str:
     """Return the outcome of a run as a short phrase."""
-    if numbers["partial"]:
-        return "interrupted: these are partial results"
-    return "every invariant held" if numbers["ok"] else "BROKEN"
+    return PHRASES[verdict_of(numbers)]

@@ -118,6 +118,19 @@ def at_least(count: int, of: int, share: float) -> float:
     )
 
 
+def share_interval(hits: int, trials: int) -> tuple[float, float]:
+    """Return Wilson's 95 % confidence interval of a success rate, assuming independent trials."""
+    z = statistics.NormalDist().inv_cdf(1 - LEVEL / 2)
+    middle = hits + z * z / 2
+    half = z * math.sqrt(hits * (trials - hits) / trials + z * z / 4)
+    return max(0.0, round((middle - half) / (trials + z * z), 12)), min(1.0, (middle + half) / (trials + z * z))
+
+
+def trials_needed(least: float) -> int:
+    """Return the number of trials that must all succeed to show a success rate above `least`."""
+    return math.floor(math.log(LEVEL) / math.log(least)) + 1
+
+
 def holm(chances: Mapping[str, float]) -> dict[str, float]:
     """Apply Holm's correction: multiply each p-value by the number that are not smaller, keep the order, cap at 1."""
     corrected: dict[str, float] = {}

@@ -9,6 +9,7 @@ Source: docs/protocol.md §4 to §8.
 """
 
 import gc
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
@@ -19,7 +20,7 @@ from blake3 import blake3
 
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
 from netsim.engine.replay import Recipe
 from netsim.network_rules import params_from_options, rules_2_era_of
 from netsim.results.significance import at_least
@@ -154,6 +155,7 @@ class EconomyStage:
         self.begins = Economy(recipe.seed, cases[0].operators, self.spec, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
         self.rows: list[Share] = []
+        self.acts: Counter[str] = Counter()
         self.played = 0
         self.cut = 0
         """The slots completed in an interrupted simulation, or 0 if there is none or it had not started counting."""
@@ -178,6 +180,7 @@ class EconomyStage:
                     self.rows += _rows(case, economy)
                 raise
             self.played += 1
+            self.acts += economy.acts
             self.rows += _rows(case, economy)
             del economy
             gc.unfreeze()
@@ -300,11 +303,7 @@ def _split(recipe: Recipe, options: Options) -> list[Case]:
 def _collude(recipe: Recipe, options: Options) -> list[Case]:
     made = []
     for percent in (options["share"],) if options["share"] else CARTELS:
-        count = recipe.nodes * percent // 100
-        if not count:
-            raise UnknownScenarioError(
-                f"{percent} per cent of {recipe.nodes} nodes is less than one node: increase share or --nodes"
-            )
+        count = count_share(recipe.nodes, "share", percent)
         others, setups = _others(recipe, recipe.nodes)
         real = options["real"]
         times = options["times"]
@@ -381,9 +380,7 @@ def stage(recipe: Recipe) -> EconomyStage:
         raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
     if options.get("share", 0) >= 100:
         raise UnknownScenarioError(f"the option share is {options['share']}: must be a percentage below 100")
-    if options.get("rule", 0) > max(LeaderRule) or (
-        recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]
-    ):
+    if recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]:
         raise UnknownScenarioError(
             f"rule must be {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}"
         )

@@ -56,7 +56,7 @@ from consensus.rewards.reward import (
 )
 from netsim.engine.seeds import derive
 from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
-from netsim.rewards.strategies import HONEST, Strategy
+from netsim.rewards.strategies import HONEST, Collude, Strategy
 from node.overlay.consensus.witness_frames import SAMPLED
 
 NETWORK: Final = Network(blake3(b"economy").digest())
@@ -133,6 +133,8 @@ class Economy:
         self.misses: Counter[bytes] = Counter()
         self.worked: Counter[bytes] = Counter()
         self.fallbacks = self.reports = self.reports_lost = self.wash_paid = 0
+        self.acts: Counter[str] = Counter()
+        """How often each strategy could act."""
         self.unwitnessed = 0
         """The MB of real work that too few witnesses observed."""
         self.slot = 0
@@ -219,9 +221,12 @@ class Economy:
         stated: list[tuple[Work, bool]] = []
         operators = self.operators
         own = node.operator
+        self.acts["false storage claims"] += bool(operators[own].strategy.overclaim)
         for _, operator, rig, _, _ in drawn:
             strategy = operators[operator].strategy
             fellow = operator == own
+            if isinstance(strategy, Collude) and shares[rig]:
+                self.acts["dishonest witness checks"] += 1
             if strategy is HONEST:
                 if rng.random() < shares[rig] * (1 - UNSEEN):
                     stated.append((_sample(rng, _measure(rng, truth), operators[own].strategy.overclaim), fellow))
@@ -238,7 +243,9 @@ class Economy:
         for epoch, node, work in self.arriving.pop(slot, ()):
             self.pending[epoch, node] = slot, work
         self._close(slot)
-        busy = bool(self.pending or self.voting[slot] or self.closed[slot]) or must_publish(self.spec, self.state, slot)
+        has_content = bool(self.pending or self.voting[slot] or self.closed[slot])
+        self.acts["idle slots"] += not has_content
+        busy = has_content or must_publish(self.spec, self.state, slot)
         drawn = leaders(self.spec, self.state, slot)
         rank = self._rank(drawn) if busy else self._preempting_rank(drawn)
         publisher = drawn[rank] if rank < SERVER_RANK else self._fallback(slot)
@@ -287,6 +294,7 @@ class Economy:
             if operator not in decided:
                 able = [one for one in drawn[rank:] if self.is_up(one)]
                 decided[operator] = strategy.choose_proposer(able, Foresight(self, operator, able))
+                self.acts["first ranks given up"] += decided[operator] != entity
             if decided[operator] == entity:
                 return rank
         return SERVER_RANK
@@ -315,6 +323,7 @@ class Economy:
             del self.pending[key]
         able: Iterable[tuple[int, NodeId]] = self.pending
         if strategy is not HONEST:
+            self.acts["censoring blocks"] += bool(self.pending) and not strategy.includes(fellow=False)
             able = (key for key in self.pending if strategy.includes(fellow=self.by_node[key[1]].operator == operator))
         for key in list(islice(able, REPORTS_MAX)):
             self.included[key] = IncludedReport(self.pending.pop(key)[1], publisher)
@@ -334,6 +343,7 @@ class Economy:
             _session(slot, len(made) + n, owner, WASH_MB * MB, self._holders(holders))
             for n, owner in enumerate(self.washes.get(slot, ()))
         ]
+        self.acts["wash sessions"] += len(self.washes.get(slot, ()))
         self.closed[slot] = made
 
     def _holders(self, rng: Random) -> list[bytes]:

@@ -9,6 +9,7 @@ from consensus.blocks.block import REPORTS_MAX
 from netsim.results.chart import Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.run import Run, outcome
+from netsim.results.verdict import NO_SUBJECT
 from netsim.rewards.cases import EconomyStage, Share
 
 MEANS: Final = ("server_share_blocks", "server_share_lucid", "gini_work", "gini_slots", "correlation", "ever_led")
@@ -107,7 +108,9 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
     kept = "compared"
     if any(row["bound"] for row in numbers["table"]):
         kept = "too few slots for a significant result" if inconclusive else "within the target"
-    state = "the target is exceeded" if numbers["broken"] else outcome(numbers) if numbers["partial"] else kept
+    check = numbers["broken"] and numbers["broken"]["check"]
+    state = {"Target": "the target is exceeded", NO_SUBJECT: outcome(numbers)}.get(check, kept)
+    state = outcome(numbers) if numbers["partial"] else state
     summary: list[SummaryItem] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
     heads = (
         "strategy",
@@ -156,7 +159,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
             f"too few slots to separate chance from strategy: {rows}. Increase --minutes: "
             f"about {_minutes_needed(numbers, inconclusive):,} would confirm a share of the slots that matches the work"
         )
-    if numbers["broken"]:
+    if check == "Target":
         summary.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
     summary.append(f"trace {numbers['digest']}")
     return summary

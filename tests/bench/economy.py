@@ -21,6 +21,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     figures: dict[str, object] = {}
     for nodes in NODES:
         words = ["run", "poot-baseline", "--nodes", str(nodes), "--seed", str(SEED), "--minutes", str(MONTH), "--json"]
+        words += ["--option", "rules=1"]
         runs = [run_json([sys.executable, "-P", "-m", "netsim", *words], cwd=folder) for _ in range(rounds)]
         if len({run["digest"] for run in runs}) > 1:
             raise RuntimeError(f"{nodes} nodes: one seed gave different traces")

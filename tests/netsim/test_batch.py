@@ -57,8 +57,8 @@ def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.Cap
     assert main(["run", *WORDS, "--seeds", "2", "--jobs", "1"]) == 0
     said = capsys.readouterr().out
     assert "2 seeds: every invariant held" in said
-    rows = [line.split()[0] for line in said.splitlines()[2:-1]]
-    assert rows == [*KINDS["overlay"].decides]  # only the key metrics, plus a pointer to the rest
+    titles = [metric.title for metric in KINDS["overlay"].decides.values()]
+    assert [line.strip().split("  ")[0] for line in said.splitlines()[2 : 2 + len(titles)]] == titles
     assert "more metrics: use --json to print them" in said
 
 
@@ -125,10 +125,10 @@ def test_paired_seeds_detect_significant_difference() -> None:
 
 def test_required_seed_count_is_reported_and_noise_is_not_significant() -> None:
     comparison = compare_batches(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
-    assert comparison.needed == 6
+    assert (comparison.needed, comparison.verdict) == (6, "inconclusive")
     assert "both sides need at least 6" in "\n".join(format_lines(comparison))
     scattered = compare_batches(runs(*range(12)), runs(*[float(11 - number) for number in range(12)]))
-    assert not any(one.differs for one in scattered.rows)
+    assert scattered.verdict == "no difference found"
 
 
 def test_configuration_differences_are_reported() -> None:

@@ -29,7 +29,7 @@ QUICK = [
     "--option",
     "messages=10",
     "--option",
-    "look_ups=10",
+    "look_ups=60",
 ]
 CUT_OFF = """
 nodes = 8
@@ -78,7 +78,7 @@ def test_successful_run_prints_summary_and_no_progress_in_pipe(capsys: pytest.Ca
     out, err = capsys.readouterr()
     assert err == ""
     assert out.startswith("bootstrap, 8 nodes, seed 1: every invariant held\n")
-    assert "10 of 10 lookups found their node" in out
+    assert "60 of 60 lookups found their node" in out
 
 
 @pytest.mark.parametrize(

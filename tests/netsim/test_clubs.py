@@ -114,7 +114,7 @@ def test_liar_cannot_fork_four_voters() -> None:
         ("club-nights", 3, {"sleep_h": 20}, "ends before the first night is over"),
         ("club-nights", 3, {"rules": 4}, "rules is 4: must be 1, 2 or 3"),
         ("club-life", 3, {"rules": 1, "adoption_era": 2, "rules_3_era": 1}, "must not be below adoption_era"),
-        ("club-nights", 3, {"adoption_era": 1}, "add --option rules=1"),
+        ("club-nights", 3, {"rules": 2, "adoption_era": 1}, "add --option rules=1"),
         ("club-founder-leaves", 3, {"after_h": 25}, "raise --minutes above 1500"),
         ("club-changes", 2, {}, "guests is 2: must be from 0 to 1"),
         ("club-liar", 2, {}, "use --nodes 3 or more"),

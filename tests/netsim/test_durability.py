@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from consensus.ids import Digest, Millis
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS
-from netsim.__main__ import BROKE, HELD, main
+from netsim.__main__ import BROKE, main
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.replicas import holder
@@ -290,8 +290,9 @@ def parse_result(out: str) -> dict[str, Any]:
 def test_run_writes_report_and_exit_code_reflects_target(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "durability", "--nodes", "12", "--seed", "2", "--minutes", str(20 * 24 * 60), "--json"]
     words += ["--option", "chunks=6", "--option", "challenge_h=6"]
-    assert main([*words, "--option", "departures=50", "--out", str(tmp_path)]) == HELD
+    assert main([*words, "--option", "departures=50", "--out", str(tmp_path)]) == BROKE
     numbers = parse_result(capsys.readouterr().out)
+    assert (numbers["lost"], numbers["verdict"]) == (0, "inconclusive")  # a third of a chunk-year proves nothing
     assert numbers == json.loads((tmp_path / "result.json").read_text())
     assert numbers["digest"] == simulate(12, 20, 2, chunks=6, challenge_h=6, departures=50).world.digest()
     names = {path.name for path in tmp_path.iterdir()}

@@ -26,6 +26,7 @@ DAY = 24 * 60
 
 
 def rows(name: str, nodes: int, minutes: int, **options: int) -> list[Share]:
+    options = {"rules": 1, **options}
     what = recipe(named(name), nodes, 1, minutes, {key: str(value) for key, value in options.items()}, Plan())
     made = stage(what)
     made.play(lambda _played, _of: None)
@@ -180,7 +181,7 @@ def test_gini_is_zero_for_equal_shares_and_near_one_for_monopoly() -> None:
     assert gini([0, 0]) == 0
 
 
-QUICK = ["--nodes", "12", "--minutes", "1500", "--seed", "3"]
+QUICK = ["--nodes", "12", "--minutes", "1500", "--seed", "3", "--option", "rules=1"]
 
 
 def test_cli_prints_table_and_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
@@ -206,7 +207,7 @@ def test_cli_prints_table_and_json(capsys: pytest.CaptureFixture[str], tmp_path:
     assert numbers["digest"] in out
     assert main(["compare", str(tmp_path), str(tmp_path)]) == 0
     capsys.readouterr()
-    assert main(["run", "poot-split", "--nodes", "12", "--seed", "3", "--minutes", "1150", "--option", "n=4"]) == 0
+    assert main(["run", "poot-split", "--nodes", "12", "--seed", "3", "--minutes", "1150", "--option", "n=4"]) == 1
     few = capsys.readouterr().out
     assert few.startswith("poot-split, 12 nodes, seed 3: too few slots for a significant result\n")
     assert "Increase --minutes" in few
@@ -299,7 +300,7 @@ def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str
     for scenario, option in (("poot-rank17", "rule=2"), ("poot-split", "n=4"), ("poot-censor", "identities=5")):
         for seed in ("1", "2", "3"):
             words = ["--nodes", "12", "--seed", seed, "--minutes", "1150", "--option", option]
-            assert main(["run", scenario, *words]) == 0
+            assert main(["run", scenario, *words]) == int(scenario != "poot-rank17")
             said = capsys.readouterr().out.splitlines()[0]
             assert said.endswith(
                 "compared" if scenario == "poot-rank17" else "too few slots for a significant result"
@@ -307,8 +308,8 @@ def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str
 
 
 def test_suggested_duration_gives_conclusive_result(capsys: pytest.CaptureFixture[str]) -> None:
-    words = ["run", "poot-split", "--nodes", "12", "--seed", "3", "--option", "n=4", "--minutes"]
-    assert main([*words, "1150"]) == 0
+    words = ["run", "poot-split", "--nodes", "12", "--seed", "3", "--option", "n=4", "--option", "rules=1", "--minutes"]
+    assert main([*words, "1150"]) == 1
     minutes = re.search(r"about ([\d,]+) would confirm", capsys.readouterr().out)
     assert minutes is not None
     assert main([*words, minutes[1].replace(",", "")]) == 0
@@ -385,7 +386,7 @@ def test_work_reports_that_are_never_included_are_reported(
             "work determines the leaders only from slot 570: run at least 1142 minutes",
         ),
         (["poot-split", "--option", "share=100"], "share is 100: must be a percentage below 100"),
-        (["poot-split", "--option", "rule=4"], "rule must be 1 for sortition, 2 for rank, 3 for bands"),
+        (["poot-split", "--option", "rule=4"], "rule must be from 1 to 3, not 4"),
         (["poot-collude", "--nodes", "10", "--option", "share=5"], "5 per cent of 10 nodes is less than one node"),
         (["poot-wash", "--option", "sessions=99999"], "must not exceed 15,000 per epoch"),
     ],

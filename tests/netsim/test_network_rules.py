@@ -9,18 +9,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis, NodeId
-from consensus.params import DEVNET, MAINNET, LeaderRule, bounds, validate_params
+from consensus.params import DEVNET, MAINNET, LeaderRule, validate_params
 from consensus.signing import KeyPair
 from netsim.__main__ import BROKE, HELD, main
 from netsim.engine.faults import Plan
 from netsim.explain import describe_option
-from netsim.network_rules import RULES, limits_of, options_of, params_from_options, validate_options
+from netsim.network_rules import limits_of, options_of, params_from_options
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS, named, recipe
 from node.exits import USAGE
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms, write_file
+from node.network_spec.parameters import PARAMETERS
 from node.overlay.replicas.custody import ReplicateLimits
 
 
@@ -53,7 +54,6 @@ def network_file(
 def test_defaults_are_mainnet_params_and_daemon_replication_limits() -> None:
     assert params_from_options({}) == MAINNET
     assert limits_of(MAINNET, challenge_hours=6, repair_hours=24) == ReplicateLimits()
-    assert {*RULES} == {*bounds()} - {"voter_hours"}
 
 
 @given(st.integers(1_100, 3_600_000))
@@ -62,8 +62,8 @@ def test_any_slot_length_gives_valid_params(slot_ms: int) -> None:
 
 
 def test_devnet_params_can_be_expressed_as_options() -> None:
-    said = {name: int(value) for name, value in asdict(DEVNET).items() if name in RULES}
-    assert params_from_options(said) == replace(DEVNET, voter_hours=MAINNET.voter_hours)
+    said = {name: int(value) for name, value in asdict(DEVNET).items()}
+    assert params_from_options(said) == DEVNET
 
 
 @pytest.mark.parametrize("slot_s", [32, 60, 70, 120, 300])
@@ -72,13 +72,6 @@ def test_network_file_gives_same_params_as_in_daemon(slot_s: int, tmp_path: Path
     theirs = params_of(load(file)[1].genesis)
     assert params_from_options(options_of(file)) == theirs
     assert bool(options_of(file)) == (slot_s != 120)
-
-
-def test_inconsistent_options_are_reported() -> None:
-    assert validate_options({"slot_ms": 60_000, "vote_ms": 45_000}) == [
-        "vote_ms must be below two thirds of a slot (docs/protocol.md)"
-    ]
-    assert ", not 7" in validate_options({"rule": 7})[0]
 
 
 @pytest.mark.component
@@ -133,7 +126,7 @@ def test_invalid_or_inapplicable_network_file_is_rejected(tmp_path: Path, capsys
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.has_slots])
 def test_each_consensus_parameter_is_a_documented_option(kind: str) -> None:
     scenario = next(one for one in SCENARIOS.values() if one.kind == kind)
-    for name in RULES:
+    for name in PARAMETERS:
         text = str(int(getattr(MAINNET, name)))
         assert recipe(scenario, 100, 1, None, {name: text}, Plan()).options
         assert describe_option(scenario, name)

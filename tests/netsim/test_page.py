@@ -9,7 +9,7 @@ import pytest
 
 from netsim.__main__ import main
 from netsim.results.chart import Axis, Figure, Panel, Series, read, svg
-from netsim.results.comparison import format_metric, leaves
+from netsim.results.comparison import leaves
 from netsim.results.page import NAME, page, write
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS
@@ -89,7 +89,7 @@ async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFi
     assert re.fullmatch(r"seconds until a node has the entry \S+: arrived \S+ \(% of deliveries\)", pointed)
     assert pointed == left != right
     known = dict(leaves(numbers))
-    assert seen["cards"] == {name: format_metric(known[name]) for name in KINDS["overlay"].decides}
+    assert seen["cards"] == {name: metric.format(known[name]) for name, metric in KINDS["overlay"].decides.items()}
     *_, on, back, end, node = seen["played"]
     assert on != back
     last = f"directory entry {numbers['messages']} has reached {numbers['up']} nodes"
@@ -151,7 +151,7 @@ def test_report_states_failure_or_interruption_and_escapes_text(
     assert 'class="open"' in made
     assert "<figure" not in made
     assert "interrupted" in page({**base, "partial": True}, [])
-    assert "A target was missed" in page({**base, "broken": None}, [])
+    assert "Failed: see the evidence" in page({**base, "broken": None}, [])
     many = {**base, "runs": [base], "seeds": [1], "figures": {}, "broken": {"1": "LookUps"}}
     assert "Failed: LookUps with seed 1" in page(many, [])
     hostile = Series("</metadata><script>", "line", [(0, 1)])

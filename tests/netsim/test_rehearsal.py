@@ -62,6 +62,14 @@ def test_slow_shutdown_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     assert any("to stop" in one for told in _rehearse_seeds(1) for one in told.complaints)
 
 
+def test_rehearsal_without_faults_does_not_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def spare(*_: object) -> None:
+        await trio.lowlevel.checkpoint()
+
+    monkeypatch.setattr(Rehearsal, "_trouble", spare)
+    assert any("INCONCLUSIVE" in complaint for complaint in rehearse(1, 5, 6).complaints)
+
+
 def _rehearse_seeds(count: int) -> list[RehearsalResult]:
     return [rehearse(seed, 6, 12) for seed in range(count)]
 

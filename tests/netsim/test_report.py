@@ -16,6 +16,7 @@ from netsim.__main__ import main
 
 KEYS = {
     *("scenario", "seed", "nodes", "options", "faults", "virtual_s", "partial", "ok", "broken", "digest", "command"),
+    *("verdict", "findings", "affected", "network_create"),
     *(
         "events",
         "events_per_s",
@@ -130,7 +131,7 @@ def test_report_describes_run_and_command_to_reproduce_it(
 @pytest.mark.component
 def test_report_of_empty_run_explains_missing_data(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "bootstrap", "--nodes", "2", "--minutes", "14"]
-    assert main([*words, "--option", "messages=0", "--option", "look_ups=0", "--out", str(tmp_path)]) == 0
+    assert main([*words, "--option", "messages=0", "--option", "look_ups=0", "--out", str(tmp_path)]) == 1
     assert "None" not in capsys.readouterr().out
     text = (tmp_path / "report.md").read_text()
     assert "None" not in text
@@ -165,7 +166,7 @@ def test_report_is_written_without_development_packages(words: list[str], tmp_pa
     done = subprocess.run(
         command, check=False, capture_output=True, text=True, env={**os.environ, "PYTHONPATH": str(tmp_path)}
     )
-    assert done.returncode == 0, done.stderr
+    assert (done.returncode, done.stderr) == (int(words[0] == "durability"), "")  # three days are inconclusive
     assert "no PNG files because matplotlib is not installed" in done.stdout
     assert (tmp_path / "out" / "report.html").exists()
     assert list((tmp_path / "out").rglob("*.svg"))

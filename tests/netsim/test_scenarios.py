@@ -59,6 +59,7 @@ def play(name: str, nodes: int = 14, seed: int = 5, more: Plan | None = None) ->
 
 def words(name: str, nodes: int = 12) -> list[str]:
     minutes, options = small(name)
+    options |= {"look_ups": "100"}  # enough for a verdict
     given = [word for key, text in options.items() for word in ("--option", f"{key}={text}")]
     return ["run", name, "--nodes", str(nodes), "--seed", "9", "--minutes", str(minutes), "--json", *given]
 

@@ -17,6 +17,7 @@ from netsim.blocks import BLOCK_BYTES
 from netsim.engine.faults import Plan
 from netsim.replicas.census import YEAR_MS, closed_form
 from netsim.replicas.population import lifetime_ms
+from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from netsim.whatif import WHOLE, NetworkDescription, Part, deviations, example, lost_by_formula, parts, read
 from tests.netsim.test_network_rules import network_file
@@ -24,8 +25,10 @@ from tests.netsim.test_network_rules import network_file
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
 
 
-def test_example_shows_default_values() -> None:
-    assert tomllib.loads(example()) == asdict(NetworkDescription())
+def test_example_shows_default_values(tmp_path: Path) -> None:
+    file = tmp_path / "n.toml"
+    file.write_text(example().replace("# slot_timeout_ms", "slot_timeout_ms"))
+    assert tomllib.loads(file.read_text()) | {"parameters": {}} == asdict(NetworkDescription()) == asdict(read(file))
 
 
 @pytest.mark.parametrize(
@@ -37,7 +40,7 @@ def test_example_shows_default_values() -> None:
         ("departure = true", "departure is True"),
         ("availabilty = 95", "availabilty is unknown: the valid keys are nodes"),
         ('leader_rule = "lottery"', "leader_rule is 'lottery': must be one of sortition, rank, bands"),
-        ("slot_timeout_ms = 8000", "from 1,000 to 7,400"),
+        ("slot_timeout_ms = 80000", "slot_timeout_ms must be from 100 to 10,000"),
         ("challenge_hours = 20", "two challenges must fit into repair_hours (24)"),
         ("nodes 9", "is not TOML"),
         ("nodes = 1\nreplicas = 9", "replicas is 9"),
@@ -153,7 +156,24 @@ def test_command_reports_intervals_and_shortfalls(
     page = whatif_report.write(tmp_path / "out", told).read_text()
     assert json.loads((tmp_path / "out" / "what-if.json").read_text()) == told
     assert "Warnings" in page
+    assert told["network_create"] in page
     assert all(command in page for part in told["parts"] for command in part["commands"])
+
+
+@pytest.mark.parametrize(
+    ("values", "is_above", "is_doubtful"),
+    [([1.0, 1.1], False, False), ([20.0, 20.1], True, False), ([5.0, 9.0], False, True), ([1.0], False, True)],
+)
+def test_limit_is_judged_by_the_whole_interval(values: list[float], *, is_above: bool, is_doubtful: bool) -> None:
+    answer = whatif._limited(whatif.Answer("disk", "GB", estimate(values), "test"), 10, "too much")
+    assert (bool(answer.verdict), bool(answer.doubt)) == (is_above, is_doubtful)
+
+
+def test_forecast_from_too_few_samples_does_not_pass() -> None:
+    run = {"seed": 1, "broken": None, "repairs": 3, "affected": {"nodes": 0, "events": {"crashes": 0}}}
+    forecast = whatif_report.numbers(NetworkDescription(), [], {"durability": [run], "consensus": [run]}, [])
+    assert (forecast["ok"], len(forecast["doubts"])) == (False, 3)
+    assert whatif_report.answer(forecast) == "INCONCLUSIVE: too few samples"
 
 
 def test_command_rejects_unreadable_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -163,7 +183,7 @@ def test_command_rejects_unreadable_input(tmp_path: Path, capsys: pytest.Capture
     (tmp_path / "n.toml").write_bytes(b"\xff\xfe\x00\xd8")
     assert main(["what-if", str(tmp_path / "n.toml")]) == 2
     assert main(["what-if", "--example"]) == 0
-    assert tomllib.loads(capsys.readouterr().out) == asdict(NetworkDescription())
+    assert capsys.readouterr().out == example()
 
 
 def test_each_part_is_an_existing_scenario() -> None:
@@ -179,11 +199,13 @@ def test_network_file_supplies_values_missing_from_description(tmp_path: Path) -
     words = {part.name: part.words for part in parts(network, whole=False)}
     assert {"slot_ms=60000", "rank_ms=4000", "rule=2"} <= {*words["consensus"]}
     assert "rules=1" in words["credits"]
-    assert "rules=2" in parts(NetworkDescription(), whole=False)[-1].words
+    assert "rules=3" in parts(NetworkDescription(), whole=False)[-1].words
     assert {"slot_ms=60000", "repair_h=48"} <= {*words["durability"]}  # a day is 48 epochs of thirty minutes
-    assert asdict(read(tmp_path / "ours.network")) == asdict(network) | {"slot_timeout_ms": 5_000}
+    assert read(tmp_path / "ours.network").rules == {"slot_ms": 60_000, "vote_ms": 36_000, "rule": 2}
+    file.write_text("slot_s = 30\nslot_timeout_ms = 3000\ncooldown_slots = 4\n")
+    assert read(file).rules == {"slot_ms": 30_000, "rank_ms": 3_000, "vote_ms": 18_001, "cooldown_slots": 4, "rule": 1}
     file.write_text("slot_s = 20\nslot_timeout_ms = 4000\n")
-    with pytest.raises(UnknownScenarioError, match="six times rank_ms"):
+    with pytest.raises(UnknownScenarioError, match="lower slot_timeout_ms to 2222 or less, or raise slot_s"):
         read(file)
     file.write_text("slot_s = 20\nslot_timeout_ms = 1500\n")
     assert deviations(read(file)) == [
