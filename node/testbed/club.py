@@ -224,7 +224,7 @@ async def club(folder: Path, carrier: Carrier, console: Console) -> AsyncIterato
         members = Club(folder, carrier, torrc, daemons, console)
         try:
             await members.demonstrate()
-            yield Devnet(folder, list(members.running.values())), members.shown
+            yield Devnet(folder, list(members.running.values()), daemons), members.shown
         finally:
             for node in members.running.values():  # signal all of them before waiting for any
                 node.running.signal(signal.SIGTERM)

@@ -1,7 +1,7 @@
 """A development network on one machine: N real daemons, connected over loopback or a private Tor network.
 
     DIR/0 … DIR/N−1      data directories, with unencrypted keys
-    DIR/devnet.network   the network file; node 0 is the founder and fallback proposer
+    DIR/devnet.network   the network file; node 0 is its author and bootstrap node
     DIR/tor              the private Tor network, with --transport tor
 
 Every process dies with this one, however it ends. The devnet creates and starts nodes as users do, and knows nothing of
@@ -14,18 +14,21 @@ import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import SystemRandom
 from typing import Final
 
+import trio
+
 from consensus.ids import Millis, NodeId
-from consensus.params import RULES_3, LeaderRule
+from consensus.params import LeaderRule
 from consensus.signing import KeyPair
-from node.control.client import NoDaemonError
+from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UnavailableError, UsageError
 from node.health.calls import STATUS, DaemonStatus
 from node.home.data_directory import Home
+from node.network_spec.consensus_rules import parameter_problem, params_of
 from node.network_spec.membership import load
 from node.network_spec.network_file import (
     TIMINGS,
@@ -36,9 +39,10 @@ from node.network_spec.network_file import (
     NetworkTerms,
     Timing,
     seal_terms,
+    with_adoptions,
     write_file,
 )
-from node.testbed.cli_runner import ask_in_thread
+from node.network_spec.parameters import DEFAULT_RULES, timing_of
 from node.testbed.tor_network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -47,11 +51,17 @@ from pipeline.child import Child, child
 from pipeline.clock import wall_ms
 
 NODES_MAX: Final = 50
+NETWORK_FILE: Final = "devnet.network"
+START_S: Final = {Carrier.LOOPBACK: 10, Carrier.TOR: 90}
+START_NODE_S: Final = 5
+"""The time that daemons get to start and connect before slot 0 of a measurement: by transport, and for each node."""
 FOUNDER_PORTS: Final = range(10_100, 11_000)
 """The ports for the founder. They are below the ephemeral range, so no outgoing connection takes one first."""
 ENOUGH: Final = 3
 """The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
 POLL_S: Final = 0.5
+STATUS_S: Final = 5
+"""How long a poll waits for one node, which may have been frozen in the meantime."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +77,12 @@ class DevNode:
 class Devnet:
     """A running devnet. `said` holds each node's latest status."""
 
-    def __init__(self, folder: Path, nodes: list[DevNode]) -> None:
+    def __init__(self, folder: Path, nodes: list[DevNode], daemons: AsyncExitStack) -> None:
         self.folder = folder
         self.nodes = nodes
+        self._daemons = daemons
+        self.paused = set[int]()
+        """The nodes that were killed or frozen on purpose."""
         self.began = time.monotonic()
         self.said: dict[int, DaemonStatus] = {}
         self.connected_s: float | None = None
@@ -78,14 +91,24 @@ class Devnet:
     async def refresh(self) -> None:
         """Query every node's status. Raises UnavailableError if one has exited."""
         for node in self.nodes:
-            if node.running.process.poll() is not None:
-                raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
-            try:
-                self.said[node.number] = await ask_in_thread(node.home.path, STATUS)
-            except (NoDaemonError, CommandError):
+            status = None
+            if node.number not in self.paused:
+                if node.running.process.poll() is not None:
+                    raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
+                with suppress(NoDaemonError, CommandError), trio.move_on_after(STATUS_S):
+                    status = await trio.to_thread.run_sync(ask, node.home.path, STATUS, abandon_on_cancel=True)
+            if status is None:
                 self.said.pop(node.number, None)
+            else:
+                self.said[node.number] = status
         if self.connected_s is None and self._is_connected():
             self.connected_s = time.monotonic() - self.began
+
+    async def restart(self, number: int) -> None:
+        """Start the daemon of a killed node again."""
+        node = self.nodes[number]
+        self.nodes[number] = replace(node, running=await self._daemons.enter_async_context(run_daemon(node.home)))
+        self.paused.discard(number)
 
     def _is_connected(self) -> bool:
         count = len(self.nodes)
@@ -124,7 +147,8 @@ class Devnet:
         for node in self.nodes:
             status = self.said.get(node.number)
             if status is None:
-                lines.append(f"{node.node.hex()[:8]:<12}{'starting':>13}{'':>44}  {node.home.path}")
+                state = "stopped" if node.number in self.paused else "starting"
+                lines.append(f"{node.node.hex()[:8]:<12}{state:>13}{'':>44}  {node.home.path}")
                 continue
             tor = status["tor"]["state"] if status["tor"] else "–"
             sessions = f"{status['sessions_replicated']}/{status['sessions']}"
@@ -144,24 +168,42 @@ def _slots(status: DaemonStatus) -> str:
 
 @asynccontextmanager
 async def devnet(
-    folder: Path, nodes: int, carrier: Carrier, timing: Timing = TIMINGS[Mode.DEVNET]
+    folder: Path,
+    nodes: int,
+    carrier: Carrier,
+    timing: Timing = TIMINGS[Mode.DEVNET],
+    *,
+    like: NetworkTerms | None = None,
+    is_measured: bool = False,
 ) -> AsyncIterator[Devnet]:
-    """Run the devnet in a directory, creating it if necessary. Raises UsageError or UnavailableError."""
+    """Run the devnet in a directory, creating it if necessary. Raises UsageError or UnavailableError.
+
+    `like` is a network whose parameters and rules it takes. In such a devnet all nodes vote, as in a simulation. A
+    measured devnet must be new, and its slot 0 waits for the daemons to start.
+    """
     if not 2 <= nodes <= NODES_MAX:
         raise UsageError(f"a devnet needs 2 to {NODES_MAX} nodes, not {nodes}")
+    if like is not None and (problem := parameter_problem(like.genesis)):
+        raise UsageError(f"the parameters of {like.genesis.name} cannot run a chain: {problem}")
+    if is_measured and (folder / NETWORK_FILE).exists():
+        raise UsageError(f"{folder} holds a devnet, but a measurement starts at slot 0: choose another --dir")
+    founders = nodes if like else 1
+    lead_s = (START_S[carrier] + START_NODE_S * nodes) * is_measured
     folder.mkdir(parents=True, exist_ok=True)
     async with AsyncExitStack() as until:
         torrc = await until.enter_async_context(private_torrc(folder, carrier))
         running = []
-        for number, (home, pair) in enumerate(create_nodes(folder, nodes, carrier, timing, torrc)):
+        created = create_nodes(folder, nodes, carrier, timing, torrc, founders, lead_s, like)
+        for number, (home, pair) in enumerate(created):
             running.append(
                 DevNode(number, home, NodeId(pair.public), await until.enter_async_context(run_daemon(home)))
             )
         try:
-            yield Devnet(folder, running)
+            yield Devnet(folder, running, until)
         finally:
             for node in running:  # signal all of them before waiting for any
                 node.running.signal(signal.SIGTERM)
+                node.running.signal(signal.SIGCONT)  # a frozen daemon cannot exit
 
 
 @asynccontextmanager
@@ -178,14 +220,21 @@ async def private_torrc(folder: Path, carrier: Carrier) -> AsyncIterator[str]:
 
 
 def create_nodes(
-    folder: Path, nodes: int, carrier: Carrier, timing: Timing, torrc: str = "", founders: int = 1, lead_s: int = 0
+    folder: Path,
+    nodes: int,
+    carrier: Carrier,
+    timing: Timing,
+    torrc: str = "",
+    founders: int = 1,
+    lead_s: int = 0,
+    like: NetworkTerms | None = None,
 ) -> list[tuple[Home, KeyPair]]:
     """Create any missing data directories of a devnet, and return each with its identity.
 
-    In a new network, slot 0 starts after `lead_s`.
+    In a new network, slot 0 starts after `lead_s`. The parameters and rules of `like` take the place of `timing`.
     """
     keys = [_make_home(Home(folder / str(number)), torrc) for number in range(nodes)]
-    text = _network(folder, keys[:founders], carrier, timing, lead_s)
+    text = _network(folder, keys[:founders], carrier, timing, lead_s, like)
     homes = [Home(folder / str(number)) for number in range(nodes)]
     for home in homes:
         if not home.network.exists():
@@ -203,11 +252,16 @@ def _make_home(home: Home, torrc: str) -> KeyPair:
     return open_vault(home.vault.read_bytes(), None).identity
 
 
-def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing: Timing, lead_s: int) -> str:
+def _network(
+    folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing: Timing, lead_s: int, like: NetworkTerms | None
+) -> str:
     """Return the text of the network file, which is created on the first start."""
-    file = folder / "devnet.network"
+    file = folder / NETWORK_FILE
     if file.exists():
-        if (made := load(file)[1].genesis.carrier) is not carrier:
+        held = load(file)[1]
+        if like is not None and _consensus_of(held) != _consensus_of(like):
+            raise UsageError(f"{folder} holds a devnet with other parameters: choose another directory with --dir")
+        if (made := held.genesis.carrier) is not carrier:
             raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: choose another directory with --dir")
         return file.read_text()
     voters = tuple(NodeId(founder.public) for founder in founders)
@@ -223,17 +277,22 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
         Mode.DEVNET,
         me,
         Millis(now + 1_000 * lead_s),
-        timing,
-        LeaderRule.SORTITION,
-        (me,),
+        timing_of(params_of(like.genesis), Mode.DEVNET) if like else timing,
+        like.genesis.leader_rule if like else LeaderRule.SORTITION,
+        voters if like else (me,),
         0,
         carrier,
-        RULES_3,
+        like.genesis.rules if like else DEFAULT_RULES,
     )
     terms = NetworkTerms(genesis, 1, now, (BootstrapNode(me, (own_address(server, carrier),)),))
+    terms = with_adoptions(terms, like.adoptions if like else ())
     text = write_file(seal_terms(terms, founders[0]), ["a devnet on one machine"])
     durable.create(file, text.encode(), 0o644)
     return text
+
+
+def _consensus_of(terms: NetworkTerms) -> tuple[object, ...]:
+    return params_of(terms.genesis), terms.rules_2_era, terms.rules_3_era
 
 
 def free_port() -> int:

@@ -1,4 +1,4 @@
-"""The `devnet` command: several real daemons on this machine with a live view, and two demonstrations."""
+"""The `devnet` command: several real daemons on this machine with a live view, measurements and demonstrations."""
 
 import argparse
 import signal
@@ -10,13 +10,16 @@ from typing import Final
 import trio
 
 from consensus.replicas.placement import REPLICAS
+from node import value_parsers
 from node.commands.options import CommandParser, not_logged
 from node.console import Console, shell_word
-from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.network_spec.membership import load
 from node.network_spec.network_file import Carrier
+from node.testbed import trial
 from node.testbed.club import club
-from node.testbed.devnet import POLL_S, Devnet, devnet
+from node.testbed.devnet import NETWORK_FILE, POLL_S, Devnet, devnet
 from node.testbed.loss_drill import drill
 from pipeline.session import cause
 
@@ -31,7 +34,8 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
         else:
             folder = Path(args.dir).absolute()
         try:
-            return trio.run(_run_club if args.club else _run, args, folder, console)
+            work = _run_club if args.club else _measure if args.faults or args.minutes else _run
+            return trio.run(work, args, folder, console)
         except* (CommandError, OSError) as group:
             failure = cause(group)
     if isinstance(failure, CommandError):
@@ -46,11 +50,12 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
             f"--drill needs at least {REPLICAS + 1} nodes: one that loses its disk, "
             f"and {REPLICAS} that store its recording"
         )
+    like = load(args.network)[1] if args.network else None
     is_unfinished = args.once or args.drill  # otherwise a signal is the normal way to end
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
         console.say(f"Starting {nodes} nodes over {args.transport} in {folder} …")
-        async with devnet(folder, nodes, Carrier[args.transport.upper()]) as net:
+        async with devnet(folder, nodes, Carrier[args.transport.upper()], like=like) as net:
             await _watch(net, console, once=args.once or args.drill)
             if args.drill:
                 with TemporaryDirectory(prefix="drill-") as directory:
@@ -63,9 +68,49 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     return _finish(console, is_unfinished=is_unfinished)
 
 
+async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> int:
+    if args.drill or args.once:
+        raise UsageError("--faults and --minutes run for a fixed time: leave out --drill and --once")
+    if args.faults and not args.network:
+        raise UsageError(
+            "--faults needs the simulated parameters: run the `network create` command that the simulation's report "
+            "shows, and pass its file with --network"
+        )
+    like = load(args.network)[1] if args.network else None
+    result = None
+    drawn = 0
+
+    def draw() -> None:
+        nonlocal drawn
+        if console.is_live:
+            drawn = console.redraw(net.screen(), drawn)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_stop, nursery.cancel_scope)
+        if args.faults:
+            plan = await trial.read_plan(args.faults, args.network, args.nodes, args.minutes)
+        else:
+            plan = trial.TrialPlan(NODES if args.nodes is None else args.nodes, 60_000 * args.minutes)
+        console.say(
+            f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // 60_000} min in {folder} …"
+        )
+        async with devnet(folder, plan.nodes, Carrier[args.transport.upper()], like=like, is_measured=True) as net:
+            result = await trial.Trial(net, load(folder / NETWORK_FILE)[1], plan).run(draw)
+            console.say(*trial.describe(result))
+            console.result({**net.status(), **result})
+        nursery.cancel_scope.cancel()
+    _finish(console, is_unfinished=result is None)
+    if result and (problem := trial.shortcoming(result, plan)):
+        console.warn(problem)
+        return NO
+    return DONE
+
+
 async def _run_club(args: argparse.Namespace, folder: Path, console: Console) -> int:
-    if args.drill or args.nodes is not None:
-        raise UsageError("--club starts its own four nodes: leave out --nodes and --drill")
+    if args.drill or args.nodes is not None or args.network or args.faults or args.minutes:
+        raise UsageError(
+            "--club starts its own four nodes: leave out --nodes and --drill, and --network, --faults and --minutes"
+        )
     is_unfinished = True
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
@@ -121,12 +166,19 @@ async def _stop(scope: trio.CancelScope) -> None:
             return
 
 
+def _minutes(text: str) -> int:
+    return value_parsers.integer(text, 1, 10**6, "a number of minutes")
+
+
 def define_devnet(parser: CommandParser) -> None:
     """Define `lucid-node devnet`."""
     parser.describe(
         not_logged(run),
         "Starts several real daemons on this machine and runs until you press Ctrl-C.",
-        examples=["lucid-node devnet --nodes 3 --transport loopback"],
+        examples=[
+            "lucid-node devnet --nodes 3 --transport loopback",
+            "lucid-node devnet --network testnet.network --faults mine.toml",
+        ],
     )
     parser.add_argument("--nodes", metavar="N", type=int, help=f"the number of nodes, 2 to 50 (default: {NODES})")
     parser.add_argument(
@@ -134,6 +186,23 @@ def define_devnet(parser: CommandParser) -> None:
         choices=("tor", "loopback"),
         default="tor",
         help="connect the nodes through a private Tor network or directly (default: tor)",
+    )
+    parser.add_argument(
+        "--network",
+        metavar="FILE",
+        type=Path,
+        help="use the consensus parameters and rules of this network file, with all nodes as voters",
+    )
+    parser.add_argument(
+        "--faults",
+        metavar="SCENARIO",
+        help="with --network: inject the faults of a lucid-netsim scenario or scenario file, at its size and duration",
+    )
+    parser.add_argument(
+        "--minutes",
+        metavar="M",
+        type=_minutes,
+        help="run for M minutes, then print the block rate and the time to finality",
     )
     parser.add_argument(
         "--dir",
