@@ -95,26 +95,36 @@ def run(args: argparse.Namespace) -> int:
     for fault in late_faults(more, what.duration_ms):
         Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
     if args.plan:
-        plan = describe_plan(what)
-        lines = [", ".join(f"{key} = {value}" for key, value in fault.items()) for fault in plan["faults"]]
-        _print(plan, lines or ["the run has no faults"], as_json=args.json)
-        return HELD
+        return _print_plan(what, as_json=args.json)
     command = _command(args.scenario, what, settings)
-    kind = KINDS[base.kind]
     if args.seeds:
-        kind.stage(what, (), Instrumentation())  # report invalid options as a usage error
+        KINDS[base.kind].stage(what, (), Instrumentation())  # report invalid options as a usage error
     if out is not None:
         _check_output_directory(out, None if args.seeds else command)
         _writable(out)
     if args.seeds:
         return _run_seeds(args, out)
+    return _run_once(args, what, command, out, has_own_faults=bool(more.faults))
+
+
+def _print_plan(what: Recipe, *, as_json: bool) -> int:
+    """Print a run's faults (`lucid-netsim run --plan`)."""
+    plan = describe_plan(what)
+    lines = [", ".join(f"{key} = {value}" for key, value in fault.items()) for fault in plan["faults"]]
+    _print(plan, lines or ["the run has no faults"], as_json=as_json)
+    return HELD
+
+
+def _run_once(args: argparse.Namespace, what: Recipe, command: str, out: Path | None, *, has_own_faults: bool) -> int:
+    """Run one seed, print its result, and save a replay file if a check stopped it."""
+    kind = kind_of(what.scenario)
     scrutiny = Instrumentation(args.real_signatures, counts_cpu=out is not None)
     made, numbers, interrupted = _run_and_report(what, command, out, scrutiny, as_lines=args.progress)
     summary = [*kind.report.summarize(numbers), *describe_evidence(numbers)]
     _print_result(numbers, lines_of(summary), out, as_json=args.json)
     if interrupted:
         return UNAVAILABLE
-    if more.faults and numbers["broken"] and numbers["broken"]["check"] == FaultsTook.__name__:
+    if has_own_faults and numbers["broken"] and numbers["broken"]["check"] == FaultsTook.__name__:
         Console().warn(INEFFECTIVE_FAULT)
     if kind.leaves_tape and made.broken:
         _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)

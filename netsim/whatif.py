@@ -173,13 +173,7 @@ def read(path: Path) -> NetworkDescription:
     file = table.get("network", "")
     known = dict.fromkeys([*spans, *NAMES])
     wrong = [f"{key} is unknown: the valid keys are {', '.join(known)}" for key in table if key not in known]
-    settings = {key: table.pop(key) for key in [*table] if key in NAMES}
-    if isinstance(rule := settings.get("leader_rule"), str) and rule in RULES:
-        settings["leader_rule"] = int(RULES[rule])
-    for key, value in settings.items():
-        if type(value) is not int:
-            expected = f"one of {', '.join(RULES)}" if key == "leader_rule" else "a whole number"
-            wrong.append(f"{key} is {value!r}: must be {expected}")
+    settings = _take_parameters(table, wrong)
     for key, value in table.items():
         span = spans.get(key)
         if isinstance(span, FieldRange) and not (type(value) is int and span.low <= value <= span.high):
@@ -200,6 +194,18 @@ def read(path: Path) -> NetworkDescription:
             f"but two challenges must fit into repair_hours ({network.repair_hours})"
         )
     return network
+
+
+def _take_parameters(table: dict[str, Any], wrong: list[str]) -> dict[str, int]:
+    """Remove the consensus parameters from a description and return them. Add their type errors to `wrong`."""
+    settings = {key: table.pop(key) for key in [*table] if key in NAMES}
+    if isinstance(rule := settings.get("leader_rule"), str) and rule in RULES:
+        settings["leader_rule"] = int(RULES[rule])
+    for key, value in settings.items():
+        if type(value) is not int:
+            expected = f"one of {', '.join(RULES)}" if key == "leader_rule" else "a whole number"
+            wrong.append(f"{key} is {value!r}: must be {expected}")
+    return settings
 
 
 def _with_parameters(network: NetworkDescription, settings: Mapping[str, int], path: Path) -> NetworkDescription:
@@ -331,6 +337,7 @@ def _scaled(one: Estimate, factor: float, plus: float = 0.0) -> Estimate:
 
 def _sum(ones: Sequence[Estimate]) -> Estimate:
     """Add estimates, of which some may be exact. The interval assumes that all errors have the same direction."""
+    ones = [one._replace(low=max(0.0, one.low)) for one in ones]
     return Estimate(
         max(one.seeds for one in ones), *(sum(values) for values in zip(*(one[1:] for one in ones), strict=True))
     )

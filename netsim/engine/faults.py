@@ -17,7 +17,7 @@ import tomllib
 from argparse import ArgumentTypeError
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import MISSING, asdict, dataclass, fields
+from dataclasses import MISSING, Field, asdict, dataclass, fields
 from functools import partial
 from typing import Final
 
@@ -107,19 +107,21 @@ def from_fields(kind: type[Fault], entry: object) -> Fault:
         raise InvalidPlanError(f"has no field {', '.join(unknown)}: its fields are {', '.join(known)}")
     if missing := [name for name, field in known.items() if field.default is MISSING and name not in entry]:
         raise InvalidPlanError(f"is missing {', '.join(missing)}")
-    values: dict[str, object] = {}
-    for name, value in entry.items():
-        if "tuple" in str(known[name].type):
-            if not (isinstance(value, list) and all(type(item) is int for item in value)):
-                raise InvalidPlanError(f"{name} must be a list of node indices")
-            values[name] = tuple(value)
-        elif isinstance(value, str) and (name in {"at", "until"} or name.endswith("_ms")):
-            values[name] = _parse_time(name, value)
-        elif type(value) is not (expected := str if known[name].type is str else int):
-            raise InvalidPlanError(f"{name} must be {'text' if expected is str else 'a whole number'}")
-        else:
-            values[name] = value
-    return kind(**values)  # type: ignore[arg-type] # checked against the fields just above
+    values = {name: _parse_field(known[name], value) for name, value in entry.items()}
+    return kind(**values)  # type: ignore[arg-type] # each value is checked against its field
+
+
+def _parse_field(field: Field[object], value: object) -> object:
+    name = field.name
+    if "tuple" in str(field.type):
+        if not (isinstance(value, list) and all(type(item) is int for item in value)):
+            raise InvalidPlanError(f"{name} must be a list of node indices")
+        return tuple(value)
+    if isinstance(value, str) and (name in {"at", "until"} or name.endswith("_ms")):
+        return _parse_time(name, value)
+    if type(value) is not (expected := str if field.type is str else int):
+        raise InvalidPlanError(f"{name} must be {'text' if expected is str else 'a whole number'}")
+    return value
 
 
 def _parse_time(name: str, text: str) -> int:

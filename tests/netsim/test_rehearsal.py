@@ -93,7 +93,7 @@ def test_trio_scheduler_state_is_restored() -> None:
 
 
 def test_rehearse_runs_several_seeds_and_rejects_invalid_options(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["rehearse", "--nodes", "5", "--minutes", "6", "--seeds", "2"]) == 0
+    assert main(["rehearse", "--nodes", "5", "--minutes", "10", "--seeds", "2"]) == 0
     said = capsys.readouterr().out
     assert said.count("every invariant held") == 2
     for words in (["--nodes", str(NODES[1] + 1)], ["--nodes", "4"], ["--minutes", "5"]):

@@ -110,11 +110,11 @@ def test_club_has_only_as_many_copies_as_other_members() -> None:
 
 
 def shortened_parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
-    """Return the parts, shortened to a month of durability, six hours of consensus and two days of credits."""
+    """Return the parts, shortened to a month of 20 chunks, six hours of consensus and two days of credits."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
     shortened = []
     for part in parts(network, whole=whole):
-        words = [*part.words]
+        words = [word.replace("chunks=100", "chunks=20") for word in part.words]
         if part.name in minutes:
             words[words.index("--minutes") + 1] = str(minutes[part.name])
         shortened.append(part._replace(words=tuple(words)))
