@@ -207,7 +207,7 @@ def _exit_code(numbers: Mapping[str, Any]) -> int:
     return UNAVAILABLE if numbers["partial"] else HELD if numbers["ok"] else BROKE
 
 
-def _run_sweep(args: argparse.Namespace, swept: sweep.Sweep, out: Path | None) -> int:
+def _run_sweep(args: argparse.Namespace, swept: sweep.OptionSweep, out: Path | None) -> int:
     """Run a scenario with each value of an option (`lucid-netsim run --option KEY=A,B,C`)."""
     if out is not None:
         _check_output_directory(out, sweep.FILE)

@@ -11,7 +11,7 @@ from netsim.catalogue import named
 from netsim.peers.desktops import FOUND_LEAST
 from netsim.replicas.census import poisson_bounds
 from netsim.results.significance import LEVEL, at_least, share_interval, trials_needed
-from netsim.results.verdict import HELD, INCONCLUSIVE, VIOLATED, Finding
+from netsim.results.verdict import HELD, INCONCLUSIVE, VIOLATED, RateFinding
 from netsim.rewards.cases import LUCK
 
 Runs: TypeAlias = Sequence[Mapping[str, Any]]
@@ -24,22 +24,22 @@ def _share(what: str, hits: int, trials: int) -> str:
     return f"{what}: {hits:,} of {trials:,}, 95 % interval {100 * low:.4g} to {100 * high:.4g} %"
 
 
-def _at_least(what: str, hits: int, trials: int, least: float, option: str) -> Finding:
+def _at_least(what: str, hits: int, trials: int, least: float, option: str) -> RateFinding:
     """Return whether a success rate is significantly above its limit."""
     sentence = f"{_share(what, hits, trials)}; required: {100 * least:g} %"
     if hits >= least * trials and at_least(hits, trials, least) < LEVEL:
-        return Finding(HELD, sentence)
+        return RateFinding(HELD, sentence)
     if 1 - at_least(hits + 1, trials, least) < LEVEL:
-        return Finding(VIOLATED, sentence)
+        return RateFinding(VIOLATED, sentence)
     needed = max(trials_needed(least), 2 * trials)
-    return Finding(INCONCLUSIVE, f"{sentence}. Too few samples: try --option {option}={needed}, or more --seeds")
+    return RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: try --option {option}={needed}, or more --seeds")
 
 
 def _total(runs: Runs, name: str) -> Any:
     return sum(run[name] for run in runs)
 
 
-def of_overlay(runs: Runs) -> list[Finding]:
+def of_overlay(runs: Runs) -> list[RateFinding]:
     """Weigh the lookups. One that never finished has failed, unless its own node stopped."""
     findings = []
     hanging = _total(runs, "look_ups_unfinished") - _total(runs, "look_ups_without_answer")
@@ -47,8 +47,8 @@ def of_overlay(runs: Runs) -> list[Finding]:
         least = named(runs[0]["scenario"]).look_ups_found / 1_000
         findings.append(_at_least("successful lookups", _total(runs, "look_ups_found"), trials, least, "look_ups"))
     if sought := _total(runs, "target_look_ups"):
-        found = _share("successful lookups of the target", _total(runs, "target_look_ups_found"), sought)
-        findings.append(Finding(HELD, f"{found}; no invariant covers them"))
+        sentence = _share("successful lookups of the target", _total(runs, "target_look_ups_found"), sought)
+        findings.append(RateFinding(HELD, f"{sentence}; no invariant covers them"))
     desktops = [run["desktops"] for run in runs if "desktops" in run]
     if settled := _total(desktops, "look_ups"):
         resolved = _total(desktops, "look_ups_found")
@@ -56,19 +56,19 @@ def of_overlay(runs: Runs) -> list[Finding]:
     return findings
 
 
-def of_gossip_attack(runs: Runs) -> list[Finding]:
+def of_gossip_attack(runs: Runs) -> list[RateFinding]:
     """State how well the deliveries determine the loss rate."""
     wanted = _total(runs, "deliveries_wanted")
-    return [Finding(HELD, _share("lost deliveries", _total(runs, "deliveries_lost"), wanted))] if wanted else []
+    return [RateFinding(HELD, _share("lost deliveries", _total(runs, "deliveries_lost"), wanted))] if wanted else []
 
 
-def of_agreement(runs: Runs) -> list[Finding]:
+def of_agreement(runs: Runs) -> list[RateFinding]:
     """State how well the slots determine the block rate."""
     slots = _total(runs, "slots")
-    return [Finding(HELD, _share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
+    return [RateFinding(HELD, _share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
 
 
-def of_durability(runs: Runs) -> list[Finding]:
+def of_durability(runs: Runs) -> list[RateFinding]:
     """Weigh the loss rate by the counted losses, the time spent on a single copy and the repair times."""
     years = _total(runs, "chunk_years")
     if not years:
@@ -88,17 +88,17 @@ def of_durability(runs: Runs) -> list[Finding]:
             sentence += f", {by_repairs:.2g} by repair time"
         low = max(low, expected - margin)
     if not target:
-        return [Finding(HELD, f"{sentence} (95 % bounds); no target is set")]
+        return [RateFinding(HELD, f"{sentence} (95 % bounds); no target is set")]
     sentence += f" (95 % bounds); the target is {target:g}"
     if low > target:
-        return [Finding(VIOLATED, sentence)]
+        return [RateFinding(VIOLATED, sentence)]
     if high <= target:
-        return [Finding(HELD, sentence)]
+        return [RateFinding(HELD, sentence)]
     fix = "raise --minutes, chunks or --seeds, or check only the other invariants with --option target_ppm=0"
-    return [Finding(INCONCLUSIVE, f"{sentence}. Too few samples: {fix}")]
+    return [RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: {fix}")]
 
 
-def of_economy(runs: Runs) -> list[Finding]:
+def of_economy(runs: Runs) -> list[RateFinding]:
     """Weigh each row that has a limit on its share of the slots."""
     findings = []
     for rows in zip(*(run["table"] for run in runs), strict=False):
@@ -110,9 +110,9 @@ def of_economy(runs: Runs) -> list[Finding]:
         what = f"slots of “{rows[0]['strategy']}”, n = {rows[0]['n']}"
         sentence = f"{_share(what, led, slots)}; allowed: {100 * bound:.4g} %"
         if at_least(led, slots, bound) < LUCK:
-            findings.append(Finding(VIOLATED, sentence))
+            findings.append(RateFinding(VIOLATED, sentence))
         elif 1 - at_least(led + 1, slots, bound) < LUCK:
-            findings.append(Finding(HELD, sentence))
+            findings.append(RateFinding(HELD, sentence))
         else:
-            findings.append(Finding(INCONCLUSIVE, f"{sentence}. Too few samples: raise --minutes or --seeds"))
+            findings.append(RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: raise --minutes or --seeds"))
     return findings

@@ -26,7 +26,7 @@ from netsim.results.animation import AnimatedItem
 from netsim.results.live import KeyMetric, play_rows
 from netsim.results.metrics import Metric
 from netsim.results.run import Report, Run
-from netsim.results.verdict import Finding, conclude
+from netsim.results.verdict import RateFinding, conclude
 from netsim.rewards import cases, economy_report
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
@@ -66,9 +66,9 @@ class WorldKind:
     model: Model
     decides: Mapping[str, Metric]
     """The key metrics, by their names in result.json."""
-    subject: Callable[[Any, Recipe], subjects.Subject]
+    subject: Callable[[Any, Recipe], subjects.RunSubject]
     """Counts what really happened in a finished simulation."""
-    weigh: Callable[[evidence.Runs], list[Finding]]
+    weigh: Callable[[evidence.Runs], list[RateFinding]]
     """Returns the statistical findings of one or more results."""
     means: Mapping[str, str] = field(default_factory=dict)
     """Descriptions of the options that have a specific meaning in this kind."""

@@ -24,7 +24,7 @@ from netsim.replicas.durability import DurabilityStage
 from netsim.rewards.cases import EconomyStage
 
 
-class Subject(NamedTuple):
+class RunSubject(NamedTuple):
     """The number of nodes that attacked or met a fault, and the count of each event that the run depends on."""
 
     nodes: int
@@ -36,7 +36,7 @@ def _faults(world: World, planned: Iterable[Fault], *expected: str) -> dict[str,
     return {name: world.effective(name) for name in (*expected, *(EVIDENCE[type(fault)] for fault in planned))}
 
 
-def of_overlay(stage: Stage, recipe: Recipe) -> Subject:
+def of_overlay(stage: Stage, recipe: Recipe) -> RunSubject:
     """Return the subject of an overlay simulation."""
     world, measures = stage.world, stage.measures
     scenario = named(recipe.scenario)
@@ -61,10 +61,10 @@ def of_overlay(stage: Stage, recipe: Recipe) -> Subject:
     if options["messages"] or not options.get("look_ups"):
         events["deliveries"] = measures.latencies.total()
     events["pairs of honest nodes running at the end"] = comb(len(measures.honest()), 2)
-    return Subject(len(affected), events)
+    return RunSubject(len(affected), events)
 
 
-def of_gossip_attack(stage: GossipAttackStage, recipe: Recipe) -> Subject:
+def of_gossip_attack(stage: GossipAttackStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a gossip attack."""
     world, observer = stage.world, stage.measures
     events = _faults(world, recipe.plan.faults)
@@ -72,10 +72,10 @@ def of_gossip_attack(stage: GossipAttackStage, recipe: Recipe) -> Subject:
         events["messages dropped"] = sum(
             node.machine.dropped for node in world.nodes if isinstance(node.machine, Sybil)
         )
-    return Subject(len(observer.sybils) + len(world.affected()), events | {"messages": len(observer.sent)})
+    return RunSubject(len(observer.sybils) + len(world.affected()), events | {"messages": len(observer.sent)})
 
 
-def of_durability(stage: DurabilityStage, recipe: Recipe) -> Subject:
+def of_durability(stage: DurabilityStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a durability simulation. Without any other source of damage, it is the departures."""
     world, census = stage.world, stage.measures
     options = dict(recipe.options)
@@ -92,10 +92,10 @@ def of_durability(stage: DurabilityStage, recipe: Recipe) -> Subject:
         events["departures"] = census.departed
     if any(isinstance(fault, RottenDisk) for fault in recipe.plan.faults):
         events["replicas damaged"] = world.counts["replicas damaged"]
-    return Subject(len(world.affected() | census.liars.keys()), events)
+    return RunSubject(len(world.affected() | census.liars.keys()), events)
 
 
-def of_agreement(stage: AgreementStage, recipe: Recipe) -> Subject:
+def of_agreement(stage: AgreementStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a consensus simulation."""
     world, observer = stage.world, stage.measures
     society = observer.society
@@ -118,10 +118,10 @@ def of_agreement(stage: AgreementStage, recipe: Recipe) -> Subject:
     if recipe.scenario == "club-life" and not planned:
         events["planned faults"] = 0
     events |= {"final checkpoints": observer.final_epoch, "honest nodes running at the end": len(observer.honest)}
-    return Subject(len(affected), events)
+    return RunSubject(len(affected), events)
 
 
-def of_economy(stage: EconomyStage, recipe: Recipe) -> Subject:
+def of_economy(stage: EconomyStage, recipe: Recipe) -> RunSubject:
     """Return the subject of an economy scenario, over all rows. Its nodes are the identities under test."""
     events = {name: stage.acts[name] for name in named(recipe.scenario).needs}
     tested = [case.operators[-1] for case in stage.cases if case.strategy != "none"]
@@ -130,4 +130,4 @@ def of_economy(stage: EconomyStage, recipe: Recipe) -> Subject:
         events["additional identities"] = identities - 1
     if tested:
         events["rows in which the operator worked"] = sum(row.share_work > 0 for row in stage.rows)
-    return Subject(identities, events | {"blocks": sum({row.digest: row.slots for row in stage.rows}.values())})
+    return RunSubject(identities, events | {"blocks": sum({row.digest: row.slots for row in stage.rows}.values())})

@@ -18,14 +18,14 @@ from netsim.results.verdict import HELD, INTERRUPTED, PHRASES, describe_evidence
 FILE: Final = "sweep.json"
 
 
-class Sweep(NamedTuple):
+class OptionSweep(NamedTuple):
     """An option and its values in ascending order."""
 
     option: str
     values: tuple[int, ...]
 
 
-def find(settings: Mapping[str, str]) -> Sweep | None:
+def find(settings: Mapping[str, str]) -> OptionSweep | None:
     """Return the option that has a list of values, if any. Raise UnknownScenarioError for an invalid list."""
     lists = {name: text for name, text in settings.items() if "," in text}
     if len(lists) > 1:
@@ -39,16 +39,16 @@ def find(settings: Mapping[str, str]) -> Sweep | None:
             raise UnknownScenarioError(
                 f"the option {name} must be a number, or different numbers such as {name}=5,20,50, not {text}"
             )
-        return Sweep(name, tuple(sorted(map(int, words))))
+        return OptionSweep(name, tuple(sorted(map(int, words))))
     return None
 
 
-def folder(out: Path, sweep: Sweep, value: int) -> Path:
+def folder(out: Path, sweep: OptionSweep, value: int) -> Path:
     """Return a value's subdirectory in a sweep's output directory."""
     return out / f"{sweep.option}-{value}"
 
 
-def merge(sweep: Sweep, batches: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def merge(sweep: OptionSweep, batches: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Return a sweep as JSON data, given the batch of each value. An interrupted sweep has fewer batches."""
     is_partial = len(batches) < len(sweep.values) or batches[-1]["partial"]
     verdict = worst([batch["verdict"] for batch in batches] + [INTERRUPTED] * is_partial)

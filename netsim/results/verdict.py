@@ -25,7 +25,7 @@ PHRASES: Final = {
 }
 
 
-class Finding(NamedTuple):
+class RateFinding(NamedTuple):
     """A measured rate with its interval, and whether it meets its limit. Without a limit, the status is HELD."""
 
     status: str
@@ -39,7 +39,7 @@ def verdict_of(numbers: Mapping[str, Any]) -> str:
     return INCONCLUSIVE if numbers.get("verdict") == INCONCLUSIVE else VIOLATED
 
 
-def conclude(numbers: Mapping[str, Any], events: Mapping[str, int], findings: Sequence[Finding]) -> dict[str, Any]:
+def conclude(numbers: Mapping[str, Any], events: Mapping[str, int], findings: Sequence[RateFinding]) -> dict[str, Any]:
     """Return the fields that state the verdict of one run, given the events that it depends on."""
     failures = [numbers["broken"]] if numbers["broken"] else []
     if not numbers["partial"]:
@@ -56,7 +56,9 @@ def conclude(numbers: Mapping[str, Any], events: Mapping[str, int], findings: Se
     return {**_fields(statuses, findings, is_partial=numbers["partial"]), "broken": broken}
 
 
-def conclude_batch(runs: Sequence[Mapping[str, Any]], pooled: Sequence[Finding], *, is_partial: bool) -> dict[str, Any]:
+def conclude_batch(
+    runs: Sequence[Mapping[str, Any]], pooled: Sequence[RateFinding], *, is_partial: bool
+) -> dict[str, Any]:
     """Return the same for several seeds. Samples that are too few in each run may suffice together."""
     checks = {str(run["seed"]): run["broken"]["check"] for run in runs if run.get("broken")}
     failed = {seed: check for seed, check in checks.items() if check != TOO_FEW_SAMPLES}
@@ -69,7 +71,7 @@ def worst(verdicts: Sequence[str]) -> str:
     return next((verdict for verdict in (INTERRUPTED, VIOLATED, INCONCLUSIVE) if verdict in verdicts), HELD)
 
 
-def _fields(statuses: Sequence[str], findings: Sequence[Finding], *, is_partial: bool) -> dict[str, Any]:
+def _fields(statuses: Sequence[str], findings: Sequence[RateFinding], *, is_partial: bool) -> dict[str, Any]:
     verdict = INTERRUPTED if is_partial else worst(statuses)
     return {"ok": verdict == HELD, "verdict": verdict, "findings": [one._asdict() for one in findings]}
 

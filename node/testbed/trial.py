@@ -28,7 +28,7 @@ STALLED_CHECKPOINTS: Final = 2
 """This many overdue checkpoints are a lag of more than three epochs, which also fails a simulation."""
 
 
-class Step(NamedTuple):
+class DaemonStep(NamedTuple):
     """One action on a daemon: a crash, restart, freeze or thaw."""
 
     at_ms: int
@@ -41,7 +41,7 @@ class TrialPlan(NamedTuple):
 
     nodes: int
     duration_ms: int
-    steps: tuple[Step, ...] = ()
+    steps: tuple[DaemonStep, ...] = ()
 
 
 async def read_plan(scenario: str, network: Path | None, nodes: int | None, minutes: int | None) -> TrialPlan:
@@ -70,14 +70,14 @@ async def read_plan(scenario: str, network: Path | None, nodes: int | None, minu
     return TrialPlan(plan["nodes"], plan["duration_ms"], tuple(steps))
 
 
-def _steps(fault: dict[str, Any]) -> list[Step]:
-    start = Step(fault["at"], fault["kind"], fault["node"])
+def _steps(fault: dict[str, Any]) -> list[DaemonStep]:
+    start = DaemonStep(fault["at"], fault["kind"], fault["node"])
     length = fault.get("down_ms") or fault.get("for_ms")
     ending = "thaw" if start.action == "freeze" else "restart"
-    return [start, Step(start.at_ms + length, ending, start.node)] if length else [start]
+    return [start, DaemonStep(start.at_ms + length, ending, start.node)] if length else [start]
 
 
-class Trial:
+class DevnetTrial:
     """A running trial and its measurements."""
 
     def __init__(self, net: Devnet, terms: NetworkTerms, plan: TrialPlan) -> None:
@@ -85,7 +85,7 @@ class Trial:
         self._calendar = calendar_of(terms)
         self._began = terms.genesis.created
         self._plan = plan
-        self._done: list[Step] = []
+        self._done: list[DaemonStep] = []
         self._waits_ms: list[int] = []
         """The time to finality of each checkpoint from epoch 1 on."""
 
@@ -110,7 +110,7 @@ class Trial:
             if await self._apply(step):
                 self._done.append(step)
 
-    async def _apply(self, step: Step) -> bool:
+    async def _apply(self, step: DaemonStep) -> bool:
         """Carry out a step, and return whether it had an effect."""
         net = self._net
         daemon = net.nodes[step.node].running

@@ -35,7 +35,8 @@ def simulate(scenario: str, nodes: int, epochs: int = 9, seed: int = 1, **option
 @pytest.mark.parametrize("scenario", [name for name in CONSENSUS_SCENARIOS if name.startswith("agree-")])
 @pytest.mark.parametrize("rules", [1, 2])
 def test_every_scenario_passes(scenario: str, rules: int) -> None:
-    made = simulate(scenario, 7, 12 if scenario == "agree-partition" else 9, rules=rules)
+    one_of_seven = {"lost": 15} if scenario == "agree-attrition" else {}
+    made = simulate(scenario, 7, 12 if scenario == "agree-partition" else 9, rules=rules, **one_of_seven)
     assert made.broken is None, made.broken
     assert made.measures.last is not None
 

@@ -95,7 +95,7 @@ async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> 
             f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // 60_000} min in {folder} …"
         )
         async with devnet(folder, plan.nodes, Carrier[args.transport.upper()], like=like, is_measured=True) as net:
-            result = await trial.Trial(net, load(folder / NETWORK_FILE)[1], plan).run(draw)
+            result = await trial.DevnetTrial(net, load(folder / NETWORK_FILE)[1], plan).run(draw)
             console.say(*trial.describe(result))
             console.result({**net.status(), **result})
         nursery.cancel_scope.cancel()

@@ -19,7 +19,7 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, defaults_of, differences, resolve, timing_of
 from node.testbed.devnet import NETWORK_FILE, create_nodes
-from node.testbed.trial import Step, read_plan
+from node.testbed.trial import DaemonStep, read_plan
 
 
 def simulated(scenario: str, settings: dict[str, int]) -> dict[str, int]:
@@ -100,7 +100,11 @@ async def test_devnet_takes_the_faults_of_a_scenario_or_refuses_it(tmp_path: Pat
     file = tmp_path / "mine.toml"
     file.write_text('base = "agree-dead"\nnodes = 5\n[[faults.crash]]\nnode = 1\nat = "4m"\ndown_ms = "1m"\n')
     plan = await read_plan(str(file), None, None, 300)
-    assert plan.steps == (Step(240_000, "crash", 1), Step(300_000, "restart", 1), Step(3_600_000, "crash", 4))
+    assert plan.steps == (
+        DaemonStep(240_000, "crash", 1),
+        DaemonStep(300_000, "restart", 1),
+        DaemonStep(3_600_000, "crash", 4),
+    )
     for scenario, message in (("agree-partition", "these faults: cut"), ("agree-equivocate", "needs attackers")):
         with pytest.raises(UsageError, match=message):
             await read_plan(scenario, None, 5, None)
