@@ -28,13 +28,13 @@ DEFAULT_RULES: Final = RULES_3
 """The version of the consensus rules for new networks and simulations."""
 
 PARAMETERS: Final[Mapping[str, str]] = {
-    "slot_ms": "slot length in ms, in whole seconds; vote_ms and rank_ms are fitted to it unless you set them",
+    "slot_ms": "slot length in ms; vote_ms and rank_ms are fitted to it unless you set them",
     "hour_slots": "slots per epoch",
     "era_hours": "epochs per era",
     "month_hours": "epochs per payout period",
     "rank_ms": "slot timeout: ms until the next rank may publish",
     "vote_ms": "time within its slot at which a voter votes, in ms",
-    "window_hours": "number of epochs for which work counts, a multiple of 24",
+    "window_hours": "number of epochs for which work counts",
     "cooldown_slots": "number of slots for which a proposer cannot lead again",
     "report_slots": "number of slots in which an epoch's report may be included",
     "cap_mb": "maximum work credited per node and epoch, in MB",
@@ -106,8 +106,13 @@ def _range_problem(name: str, value: int) -> str:
     if not limit.low <= factor * value <= limit.high:
         span = f"from {limit.low // factor:,} to {limit.high // factor:,}"
         return f"{name} must be {span}, not {value} ({PARAMETERS[parameter]})"
-    step = max([1, *(unit for target, unit in ALIASES.values() if target == name)])
-    return f"{name} must be a multiple of {step:,}, not {value}" if value % step else ""
+    return ""
+
+
+def _rounded(params: Params) -> dict[str, int]:
+    """Return the next higher value for each parameter that is finer than a genesis can store."""
+    coarse = ((name, unit, getattr(params, name)) for name, unit in ALIASES.values())
+    return {name: value + -value % unit for name, unit, value in coarse if value % unit}
 
 
 def differences(params: Params, defaults: Params) -> dict[str, int]:
@@ -119,7 +124,13 @@ def differences(params: Params, defaults: Params) -> dict[str, int]:
 
 
 def timing_of(params: Params, mode: Mode) -> Timing:
-    """Return the timing that stores the parameters. Optional fields are set only if needed, for older releases."""
+    """Return the timing that stores the parameters. Optional fields are set only if needed, for older releases.
+
+    Raises UsageError for a value that only a simulation can have.
+    """
+    if rounded := _rounded(params):
+        nearest = " and ".join(f"{name}={value}" for name, value in rounded.items())
+        raise UsageError(f"a network's slots last whole seconds, and its work counts for whole days: use {nearest}")
     stored = {}
     for field in fields(Timing):
         name, factor = ALIASES.get(field.name, (field.name, 1))
@@ -140,6 +151,7 @@ def create_command(params: Params, rules: int) -> str:
     mode = Mode.SANDBOX if params.rank_ms >= RANK_MS_MIN else Mode.DEVNET
     words = [f"lucid-node network create testnet --mode {mode.name.lower()}"]
     words += [f"--rules {rules}"] if rules != DEFAULT_RULES else []
-    return " ".join(
-        [*words, *(f"--set {name}={value}" for name, value in differences(params, defaults_of(mode)).items())]
-    )
+    rounded = _rounded(params)
+    settings = differences(params, defaults_of(mode)) | rounded
+    words += [f"--set {name}={value}" for name, value in settings.items()]
+    return " ".join([*words, f" # rounded up: {', '.join(rounded)}"] if rounded else words)

@@ -50,8 +50,6 @@ def test_any_slot_length_is_enough_by_itself_and_can_be_written_as_settings(slot
     ("settings", "message"),
     [
         ({"slot_s": 0}, "slot_s must be from 1 to 3,600, not 0"),
-        ({"slot_ms": 1_500}, "slot_ms must be a multiple of 1,000"),
-        ({"window_hours": 30}, "window_hours must be a multiple of 24"),
         ({"era_hours": 2}, "era_hours must be from 3"),
         ({"slot_s": 20, "slot_timeout_ms": 4_000}, "lower slot_timeout_ms to 2222 or less, or raise slot_s"),
         ({"slot_s": 60, "vote_ms": 45_000}, "vote_ms must be below two thirds of a slot"),
@@ -62,6 +60,17 @@ def test_both_programs_refuse_the_same_settings_under_the_names_given(settings: 
         resolve(settings)
     with pytest.raises(UnknownScenarioError, match=message):
         simulated("agree-churn", settings)
+
+
+def test_values_finer_than_a_network_file_can_be_simulated_and_are_rounded_for_a_testnet() -> None:
+    settings = {"slot_ms": 1_500, "window_hours": 30}
+    with pytest.raises(UsageError, match="use slot_ms=2000 and window_hours=48"):
+        timing_of(resolve(settings), Mode.DEVNET)
+    command = network_command(simulated("agree-churn", settings))
+    assert command.endswith("# rounded up: slot_ms, window_hours")
+    given = {name: int(value) for name, _, value in (word.partition("=") for word in command.split()) if value}
+    timing = timing_of(resolve(given, DEVNET), Mode.DEVNET)
+    assert (timing.slot_s, timing.window_days) == (2, 2)
 
 
 @pytest.mark.component
