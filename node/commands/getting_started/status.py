@@ -20,7 +20,7 @@ from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredS
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.stage_revisions import describe_spans
-from node.payouts.payrolls.due_file import describe_due
+from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
@@ -323,8 +323,8 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
             f"retention  {format_count(status['retention_due'], 'session')} will be deleted within a day: "
             "`lucid-node doctor` says which, and `lucid-node hold SESSION` keeps one"
         )
-    for due in status["payouts_due"]:
-        yield f"payouts    {describe_due(due)}"
+    for due in describe_all_due(status["payouts_due"]):
+        yield f"payouts    {due}"
     for stopped in status["payout_problems"]:
         yield f"payouts    period {stopped['month']}: {stopped['problem']}"
     for period in status["payouts_unattested"]:

@@ -2,6 +2,7 @@
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from consensus.ids import Address
@@ -17,11 +18,11 @@ from node.commands.money.payout_setup import define_setup
 from node.commands.options import CommandParser, logged
 from node.console import Console, Progress, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
-from node.exits import DONE, NO
+from node.exits import DONE, NO, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import NEEDED, BatchFile, PayrollOrder, is_ready, net
+from node.payouts.batches.batch import NEEDED, BatchFile, PayrollBatch, PayrollOrder, is_ready, net
 from node.payouts.batches.batch_files import (
     join_batches,
     load_batch,
@@ -29,6 +30,7 @@ from node.payouts.batches.batch_files import (
     review_batch,
     sign_batch,
 )
+from node.payouts.batches.inbox import BatchStep
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.calls import (
     PAUSE_PAYOUTS,
@@ -36,6 +38,7 @@ from node.payouts.calls import (
     BatchTransaction,
     PausePayoutsArguments,
     PrepareBatchArguments,
+    PrepareBatchResult,
     SendBatchArguments,
     SendBatchResult,
 )
@@ -69,6 +72,8 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
     asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes, skip=args.skip)
     out = args.out or f"payouts-{args.month}.batch"
+    if args.out is None and Path(out).exists():
+        raise UsageError(f"{out} already exists: to prepare this period again, name another file with --out")
     file, made = prepare_batch(home, asked, out)
     batch = file.batch
     workers = sum(not is_ready(payment) for payment in batch.payments)
@@ -76,6 +81,26 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"Wrote {out}: {format_count(len(batch.payments), 'payment')} for payout period {args.month}, "
         f"to be sent by {format_time(batch.expires)}."
     )
+    _print_prepared(made, batch, console)
+    result = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
+    result |= {name: fact for name, fact in made.items() if name != "batch"}
+    has_gone = False
+    if distributes := args.distribute or _offer(console, "Distribute it to the signers now?", "it was not distributed"):
+        result["nodes"] = nodes = distribute_batch(file, home, console)["nodes"]
+        has_gone = any(node["problem"] is None for node in nodes)
+    named = "" if has_gone else f" {shell_word(out)}"
+    if workers:
+        console.say(
+            f"The compliance key must first attest {format_count(workers, 'payment')} to node operators: "
+            f"`lucid-node payout attest{named} --template FILE` writes the list to fill in."
+        )
+    console.say(f"Then two of the three signers run `lucid-node payout sign{named}`")
+    console.result(result)
+    return NO if distributes and not has_gone else DONE
+
+
+def _print_prepared(made: PrepareBatchResult, batch: PayrollBatch, console: Console) -> None:
+    """Print what a new batch costs, and whom it leaves out."""
     console.say(_describe_cost(made["sun"], made["worst_sun"]))
     console.say(f"  For that, {format_amount(batch.fee)} USDT is deducted from each payment.")
     for account in made["frozen"]:
@@ -91,23 +116,8 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     for account in made["too_large"]:
         console.say(
             f"  {_tron(account)} is due more than a router's limit for one payment: "
-            f"pay it with `lucid-node treasury pay {args.month} {_tron(account)}`"
+            f"pay it with `lucid-node treasury pay {batch.month} {_tron(account)}`"
         )
-    result = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
-    result |= {name: fact for name, fact in made.items() if name != "batch"}
-    has_gone = False
-    if distributes := args.distribute or _offer(console, "Distribute it to the signers now?", "it was not distributed"):
-        result["nodes"] = nodes = distribute_batch(file, home, console)["nodes"]
-        has_gone = any(node["problem"] is None for node in nodes)
-    named = "" if has_gone else f" {shell_word(out)}"
-    if workers:
-        console.say(
-            f"{workers} go to node operators, so the compliance key must attest them first: "
-            f"`lucid-node payout attest{named} --template FILE` writes the list to fill in."
-        )
-    console.say(f"Then two of the three signers run `lucid-node payout sign{named}`")
-    console.result(result)
-    return NO if distributes and not has_gone else DONE
 
 
 def _offer(console: Console, question: str, undone: str) -> bool:
@@ -117,14 +127,18 @@ def _offer(console: Console, question: str, undone: str) -> bool:
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Recalculate a payment batch on this node, show its payments, and sign it after confirmation."""
-    loaded = load_batch(home, args.file)
+    loaded = load_batch(home, args.file, BatchStep.SIGN)
     reviewed = review_batch(home, loaded)
     file, orders = reviewed.file, reviewed.orders
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
     for line in _format_orders(loaded.payouts, file, orders):
         console.say(f"  {line}")
     if reviewed.waiting:
-        console.say(f"  {reviewed.waiting} more are waiting for KYC attestation, and are not paid by this batch.")
+        console.say(f"  Not in this batch: {format_count(reviewed.waiting, 'payment')} waiting for KYC attestation.")
+    if reviewed.is_replaced:
+        console.warn(
+            "Warning: this period was prepared again later, perhaps to leave someone out. Ask before you sign."
+        )
     for rival in reviewed.rivals:
         signers = " and ".join(format_address(approval.signer) for approval in rival.approvals)
         console.warn(
@@ -199,6 +213,8 @@ def _send_batch(whole: BatchFile, home: Home, console: Console) -> SendBatchResu
     paid = sum(payment["done"] for payment in payments)
     next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
     console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
+    if waiting := sum(not is_ready(payment) for payment in whole.batch.payments):
+        console.say(f"Still due: {format_count(waiting, 'payment')} without a KYC attestation.")
     for left in result.get("left", ()):
         console.say(
             f"{format_amount(left['amount'])} USDT stay in the router {left['router']}. The next batch uses them, "

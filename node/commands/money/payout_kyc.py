@@ -13,6 +13,7 @@ from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.payouts.batches.batch import is_ready
 from node.payouts.batches.batch_files import load_batch
+from node.payouts.batches.inbox import BatchStep
 from node.payouts.batches.kyc_files import KycDecision, attest_batch, read_decision, reference_hashes, write_template
 from node.tron.addresses import format_address, parse
 from node.wallet.signers import SignerChoice
@@ -20,14 +21,13 @@ from node.wallet.signers import SignerChoice
 
 def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
-    batch = load_batch(home, args.file)
+    batch = load_batch(home, args.file, BatchStep.ATTEST)
     if args.template is not None:
         waiting = write_template(batch, args.template)
         console.say(f"Wrote {args.template} with {format_count(len(waiting), 'account')} to check.")
         command = " ".join(["lucid-node payout attest", *map(shell_word, filter(None, [args.file])), "--approved"])
-        console.say(
-            f"Fill in each reference and the status `approved`, then run `{command} {shell_word(args.template)}`"
-        )
+        advice = f"Fill in each reference and the status `approved`, then run `{command} {shell_word(args.template)}`"
+        console.say(advice if waiting else "Nobody in this batch needs an attestation, so it can be signed.")
         console.result({"template": args.template, "waiting": waiting})
         return DONE
     decision = read_decision(batch, args.approved)
@@ -129,4 +129,6 @@ def define_check(parser: CommandParser) -> None:
     )
     parser.add_argument("account", metavar="ACCOUNT", help="the node operator's account")
     parser.add_argument("reference", metavar="REFERENCE", help="the reference, as `payout attest` showed it")
-    parser.add_argument("hash", metavar="HASH", nargs="?", help="the KYC hash of a payment on TRON")
+    parser.add_argument(
+        "hash", metavar="HASH", nargs="?", help="from `payout attest --json`, or a payment's kycHash on TRON"
+    )

@@ -52,7 +52,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         return NO
     address, count = sign_transaction(home, file, SignerChoice(args.by, args.passphrase_file))
     console.say(f"Signed by {format_address(address)}; {args.file} now has {format_count(count, 'signature')}.")
-    console.say(f"Pass it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
+    console.say(f"Once it has enough signatures, send it: `lucid-node wallet send {shell_word(args.file)}`")
     console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": count})
     return DONE
 

@@ -112,7 +112,7 @@ class PayoutFeature:
         )
         TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers).register(control)
         timing = context.terms.genesis.timing
-        watcher = DueWatcher(payrolls, rules, context.host.clock.now, context.log)
+        watcher = DueWatcher(payrolls, context.opened.home.inbox, rules, context.host.clock.now, context.log)
         self._watch_due = partial(watcher.run, tron.outbox, timing.hour_slots * timing.slot_s)
 
     async def start(self, tasks: SupervisedTasks) -> None:

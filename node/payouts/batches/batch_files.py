@@ -27,7 +27,7 @@ from node.payouts.batches.batch import (
     read_batch,
     transactions,
 )
-from node.payouts.batches.inbox import batch_id, list_batches
+from node.payouts.batches.inbox import BatchStep, batch_id, list_batches, next_batch
 from node.payouts.calls import PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
 from node.payouts.multisig.treasury import check_is_signer
 from node.wallet.signers import SignerChoice, sign_all, signer
@@ -53,6 +53,8 @@ class ReviewedBatch:
     waiting: int
     rivals: Sequence[BatchFile]
     """Other batches with some of the same payments that have a signature and can still be sent."""
+    is_replaced: bool
+    """Whether this node has received a batch for the same period that was prepared later."""
 
 
 def prepare_batch(home: Home, request: PrepareBatchArguments, out: str) -> tuple[BatchFile, PrepareBatchResult]:
@@ -64,10 +66,10 @@ def prepare_batch(home: Home, request: PrepareBatchArguments, out: str) -> tuple
     return file, prepared
 
 
-def load_batch(home: Home, name: str | None) -> LoadedBatch:
-    """Read the named batch file, or else the next batch that was distributed to this node. Raises UsageError."""
+def load_batch(home: Home, name: str | None, step: BatchStep | None = None) -> LoadedBatch:
+    """Read the named batch file, or else this node's next batch that needs a step. Raises UsageError."""
     home.check()
-    path = _next_batch(home) if name is None else name
+    path = _next_batch(home, step) if name is None else name
     terms = joined_network(home)
     payouts = current_payouts(terms)
     if terms is None or payouts is None:
@@ -87,19 +89,19 @@ def load_batch(home: Home, name: str | None) -> LoadedBatch:
     return LoadedBatch(file, payouts)
 
 
-def _next_batch(home: Home) -> str:
-    if not (waiting := list_batches(home.inbox)):
+def _next_batch(home: Home, step: BatchStep | None) -> str:
+    if (waiting := next_batch(home.inbox, step, wall_ms())) is None:
         raise UsageError(
             "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
             "payout distribute FILE`"
         )
-    return str(waiting[0].path)
+    return str(waiting.path)
 
 
 def join_batches(home: Home, names: Sequence[str | None]) -> BatchFile:
     """Read copies of one batch, and merge their signatures. Raises UsageError."""
     try:
-        return merge_batches([load_batch(home, name).file for name in names])
+        return merge_batches([load_batch(home, name, BatchStep.SEND).file for name in names])
     except MalformedError as error:
         raise UsageError(str(error)) from error
 
@@ -112,7 +114,9 @@ def review_batch(home: Home, batch: LoadedBatch) -> ReviewedBatch:
     check_payable(file.batch)
     signers = [Address(bytes.fromhex(account)) for account in review["signers"]]
     orders = transactions(file.network, batch.payouts, file.batch)
-    return ReviewedBatch(file, orders, signers, len(review["waiting"]), find_rivals(home, file))
+    received = (waiting.file.batch for waiting in list_batches(home.inbox))
+    is_replaced = any(other.month == file.batch.month and other.made > file.batch.made for other in received)
+    return ReviewedBatch(file, orders, signers, len(review["waiting"]), find_rivals(home, file), is_replaced)
 
 
 def find_rivals(home: Home, file: BatchFile) -> list[BatchFile]:

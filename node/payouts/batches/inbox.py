@@ -1,7 +1,7 @@
 """The inbox of batches that await signatures: a directory in which each batch's signatures are collected.
 
 Batches arrive from `payout distribute` and from other nodes (signature_exchange.py), and are stored in
-HOME/payrolls/inbox. `payout attest`, `sign` and `send` use the newest one unless they are given a file.
+HOME/payrolls/inbox. `payout attest`, `sign` and `send` use the next one that needs them, unless they get a file.
 
 Every signature is verified before it is stored. The payments themselves are verified when a signer signs. Expired
 batches are deleted.
@@ -10,6 +10,7 @@ batches are deleted.
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -37,6 +38,23 @@ BATCHES_MAX: Final = 16
 """The most batches that the inbox stores. A batch stays for at most a day."""
 AHEAD_MS: Final = 3_600_000
 """The tolerated clock skew. A batch from further in the future would count as the newest for days."""
+PAID: Final = ".paid"
+"""The suffix of an empty file beside a batch whose payments TRON has shown as made."""
+
+
+class BatchStep(Enum):
+    """What a person can do with a batch."""
+
+    ATTEST = auto()
+    SIGN = auto()
+    SEND = auto()
+
+    def is_needed(self, file: BatchFile) -> bool:
+        """Return whether an unpaid batch can take this step now."""
+        if self is BatchStep.ATTEST:
+            return not file.approvals and not all(map(is_ready, file.batch.payments))
+        is_signed = len(file.approvals) >= NEEDED
+        return is_signed if self is BatchStep.SEND else not is_signed and any(map(is_ready, file.batch.payments))
 
 
 class WaitingBatch(NamedTuple):
@@ -70,6 +88,32 @@ def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
             yield path, read_batch(path.read_bytes())
 
 
+def open_batches(folder: Path, now: Millis) -> list[WaitingBatch]:
+    """Return the newest batch of each period, newest first, unless it has expired or been paid."""
+    newest = dict[int, WaitingBatch]()
+    for waiting in list_batches(folder):
+        newest.setdefault(waiting.file.batch.month, waiting)
+    return [one for one in newest.values() if one.file.batch.expires > now and not one.path.with_suffix(PAID).exists()]
+
+
+def next_batch(folder: Path, step: BatchStep | None, now: Millis) -> WaitingBatch | None:
+    """Return the newest open batch that needs a step. Without one, return another, so that the command says why not."""
+    unpaid = open_batches(folder, now)
+    needing = [one for one in unpaid if step is None or step.is_needed(one.file)]
+    return next(iter(needing or unpaid or list_batches(folder)), None)
+
+
+def mark_paid(folder: Path, is_paid: Callable[[int, Address], bool]) -> set[int]:
+    """Mark the batches in which every possible payment is made, and return their periods. Raises OSError."""
+    periods = set[int]()
+    for path, file in _read(folder):
+        paid = [is_paid(file.batch.month, one.account) for one in file.batch.payments if is_ready(one)]
+        if paid and all(paid) and not path.with_suffix(PAID).exists():
+            path.with_suffix(PAID).touch(0o600)
+            periods.add(file.batch.month)
+    return periods
+
+
 class WaitingPeriods(NamedTuple):
     """The payout periods whose newest batch has not expired and still needs a KYC attestation or a signature."""
 
@@ -80,13 +124,13 @@ class WaitingPeriods(NamedTuple):
 
 def incomplete_periods(folder: Path, now: Millis) -> WaitingPeriods:
     """Return the periods whose batches need an attestation or a signature."""
-    newest = dict[int, BatchFile]()
-    for waiting in list_batches(folder):
-        newest.setdefault(waiting.file.batch.month, waiting.file)
+    files = sorted((one.file for one in open_batches(folder, now)), key=lambda file: file.batch.month)
     periods = WaitingPeriods([], [])
-    for period, file in sorted(newest.items()):
-        if len(file.approvals) < NEEDED and file.batch.expires > now:
-            (periods.unsigned if any(map(is_ready, file.batch.payments)) else periods.unattested).append(period)
+    for file in files:
+        if BatchStep.SIGN.is_needed(file):
+            periods.unsigned.append(file.batch.month)
+        elif BatchStep.ATTEST.is_needed(file):
+            periods.unattested.append(file.batch.month)
     return periods
 
 
@@ -125,6 +169,7 @@ class BatchInbox:
         batches = list_batches(self._folder)
         for waiting in batches:
             if waiting.file.batch.expires <= now:
+                waiting.path.with_suffix(PAID).unlink(missing_ok=True)
                 waiting.path.unlink(missing_ok=True)
         return [waiting for waiting in batches if waiting.file.batch.expires > now]
 

@@ -28,8 +28,8 @@ def check_unsigned(file: BatchFile) -> None:
     """Raise UsageError if it is too late to attest a batch."""
     if file.approvals:
         raise UsageError(
-            "these payments are already signed, and an attestation would change what was signed: send them, "
-            "then prepare the payout period again for the remaining recipients"
+            "these payments are already signed, and an attestation would change what was signed: once they are "
+            "sent, prepare the payout period again for the remaining recipients"
         )
 
 

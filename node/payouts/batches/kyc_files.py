@@ -55,6 +55,7 @@ class ReferenceHashes(NamedTuple):
 
 def write_template(batch: LoadedBatch, out: str) -> list[Address]:
     """Write a list of the accounts that wait for an attestation to a new file, and return them."""
+    check_unsigned(batch.file)
     waiting = [payment.account for payment in batch.file.batch.payments if not is_ready(payment)]
     with output(out) as file:
         file.write(template(waiting).encode())

@@ -53,7 +53,7 @@ class _Row(NamedTuple):
 
 
 def template(accounts: Iterable[Address]) -> str:
-    """Return a list for the officer to fill in. As it is, it approves nobody."""
+    """Return a list for the officer to fill in. As it is, it is refused."""
     return "".join([f"{HEADINGS}\n", *(f"{format_address(account)},,\n" for account in accounts)])
 
 
@@ -79,6 +79,8 @@ def read_kyc_list(text: str, name: str) -> KycList:
     statuses = _status_columns(headings, rows)
     if not statuses and (doubt := _why_ambiguous(headings, references, rows)):
         raise UsageError(f"{name} does not say whom it approves, because it has no status column and {doubt}: {FORM}")
+    if rows and not any(row.cells for row in rows) and statuses:
+        raise UsageError(f"{name} has not been filled in: {FORM}")
     kyc = KycList({}, {})
     references -= statuses
     for row in rows:

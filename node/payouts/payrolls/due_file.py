@@ -44,6 +44,14 @@ def read_due(folder: Path, now: int) -> list[DuePeriod]:
     return []
 
 
+def describe_all_due(periods: Sequence[DuePeriod]) -> list[str]:
+    """Describe each period. A recipient may never act, so the periods on hold before the last such one share a line."""
+    earlier = [due for due in periods if due["on_hold"]][:-1]
+    amount, count = format_amount(sum(due["usdt"] for due in earlier)), format_count(len(earlier), "earlier period")
+    lines = [describe_due(due) for due in periods if due not in earlier]
+    return [*lines, f"{amount} USDT more are on hold from {count}: --json lists them"] if earlier else lines
+
+
 def describe_due(due: DuePeriod) -> str:
     """Return what is due for a period, and the next step."""
     period = due["period"]

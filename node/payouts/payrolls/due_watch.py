@@ -2,18 +2,21 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import trio
 
-from consensus.ids import Digest, Millis
+from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import FeeRule
 from node.exits import CheckFailedError, CommandError, explain_os_errors
 from node.log import EventLog
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayrollPayment
 from node.payouts.batches.chain_state import find_paid, read_holders
+from node.payouts.batches.inbox import mark_paid
 from node.payouts.batches.prepare import FEE_MAX
+from node.payouts.batches.send_problems import note_problem
 from node.payouts.payrolls.due_file import DuePeriod, store_due
 from node.payouts.payrolls.payroll import Payroll, payment_id
 from node.payouts.payrolls.period_close import PayrollCalculator
@@ -27,18 +30,19 @@ S_PER_PAYMENT: Final = 0.5
 
 
 class DueWatcher:
-    """Keeps the list of due periods up to date. It asks TRON only about periods that are not paid in full."""
+    """Keeps the due periods and the inbox up to date. It asks TRON only about periods that are not paid in full."""
 
     def __init__(
-        self, payrolls: PayrollCalculator, requests: RequestRules, now: Callable[[], Millis], log: EventLog
+        self, payrolls: PayrollCalculator, inbox: Path, requests: RequestRules, now: Callable[[], Millis], log: EventLog
     ) -> None:
         self._payrolls = payrolls
+        self._inbox = inbox
         self._requests = requests
         self._now = now
         self._log = log
         self._settled = set[int]()
-        self._paid = dict[int, set[Digest]]()
-        """The IDs that are known to be paid in each of the other periods."""
+        self._paid = dict[int, set[Address]]()
+        """The accounts that are known to be paid in each of the other periods."""
         self._problem = ""
 
     async def run(self, outbox: TronOutbox, epoch_s: float) -> None:
@@ -65,20 +69,27 @@ class DueWatcher:
         for period in sorted(set(range(payrolls.payouts.first_month, payrolls.last + 1)) - self._settled):
             async with payrolls.lock:
                 payroll = await payrolls.stored(period)
-            due = None if payroll is None else await self._due(payroll)
-            # A recipient may never act, so a payment on hold is shown only until the next period closes.
-            if due is not None and (not due["on_hold"] or period == payrolls.last):
+            if payroll is not None and (due := await self._due(payroll)) is not None:
                 periods.append(due)
         with explain_os_errors(f"cannot write to {payrolls.folder}"):
-            await trio.to_thread.run_sync(store_due, payrolls.folder, periods)
+            await trio.to_thread.run_sync(self._store, periods)
         return periods
+
+    def _store(self, periods: Sequence[DuePeriod]) -> None:
+        store_due(self._payrolls.folder, periods)
+        for period in mark_paid(self._inbox, self._is_paid):
+            note_problem(self._payrolls.folder, period, "")
+
+    def _is_paid(self, period: int, account: Address) -> bool:
+        return period in self._settled or account in self._paid.get(period, ())
 
     async def _due(self, payroll: Payroll) -> DuePeriod | None:
         period = payroll.month
         entitled = await trio.to_thread.run_sync(_payments_by_id, payroll)
         paid = self._paid.setdefault(period, set())
-        paid |= await find_paid(self._payrolls.tron, self._payrolls.payouts, entitled.keys() - paid)
-        unpaid = [payment for name, payment in entitled.items() if name not in paid]
+        asked = {name for name, payment in entitled.items() if payment.account not in paid}
+        paid |= {entitled[name].account for name in await find_paid(self._payrolls.tron, self._payrolls.payouts, asked)}
+        unpaid = [payment for payment in entitled.values() if payment.account not in paid]
         if paid and not unpaid:  # a period without any payment can still be recomputed
             self._settled.add(period)
             del self._paid[period]

@@ -77,6 +77,9 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
     bob, attest = format_address(BOB), ("payout", "attest", batch, "--approved", people)
     await run("payout", "attest", batch, "--template", people)
     assert people.read_text() == f"account,reference,status\n{bob},,\n"
+    with pytest.raises(UsageError, match="has not been filled in"):
+        await run(*attest)
+    people.write_text(f"account,reference,status\n{bob},passport 7,\n")
     assert "is not approved (line 2 has no status)" in (await run(*attest))[1]
     people.write_text(f"{bob},REJECTED")
     with pytest.raises(UsageError, match="account,reference,status"):

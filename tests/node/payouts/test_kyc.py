@@ -90,7 +90,8 @@ def test_only_an_affirmative_status_approves(heading: str, ann: str, bob: str, e
 
 def test_template_approves_nobody_until_it_is_filled_in() -> None:
     text = template([parse(ANN), parse(BOB)])
-    assert read_kyc_list(text, "list").approved == {}
+    with pytest.raises(UsageError, match="has not been filled in"):
+        read_kyc_list(text, "list")
     filled = text.replace(",,", ",passport 7,approved", 1)
     assert read_kyc_list(filled, "list").approved == {parse(ANN): "passport 7"}
 

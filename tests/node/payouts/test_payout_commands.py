@@ -11,6 +11,7 @@ from consensus.ids import Millis
 from consensus.records import pack
 from node.home.data_directory import Home
 from node.payouts.batches.batch import BatchFile
+from node.payouts.batches.inbox import BatchStep, mark_paid, next_batch
 from node.payouts.batches.send_problems import SHOWN_S, note_problem
 from tests.node.payouts.test_batch import BATCH, NETWORK, SIGNERS, approved
 from tests.node.test_cli import Typed, home, passphrase, typed
@@ -29,7 +30,7 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
     once, twice = ([approved(BATCH, key) for key in SIGNERS[:count]] for count in (1, 2))
     for name, period, made, lasts, approvals in (
         ("old", 3, now - 9, 1_000_000, ()),
-        ("signed", 3, now, 1_000_000, twice),
+        ("signed", 3, now + 1, 1_000_000, twice),
         ("waits", 4, now, 1_000_000, once),
         ("unseen", 6, now, 1_000_000, ()),
         ("over", 5, now - 9, 1, ()),
@@ -42,6 +43,13 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
         path.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
     status = typed("status")[1]
     assert (status["payouts_unsigned"], status["payouts_unattested"]) == ([4], [6])
+
+    def chosen(step: BatchStep) -> str:
+        return next_batch(Home(home).inbox, step, now).path.stem
+
+    assert [*map(chosen, BatchStep)] == ["unseen", "waits", "signed"], "each command takes the batch that needs it"
+    assert mark_paid(Home(home).inbox, lambda period, _: period == 3) == {3}
+    assert chosen(BatchStep.SEND) != "signed"
 
 
 def test_status_shows_why_a_period_is_not_being_paid_for_a_day(home: Path, typed: Typed) -> None:
