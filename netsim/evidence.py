@@ -63,9 +63,14 @@ def of_gossip_attack(runs: Runs) -> list[RateFinding]:
 
 
 def of_agreement(runs: Runs) -> list[RateFinding]:
-    """State how well the slots determine the block rate."""
+    """State how well the slots determine the block rate, and whether a run ended too soon to judge its finality."""
     slots = _total(runs, "slots")
-    return [RateFinding(HELD, _share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
+    findings = [RateFinding(HELD, _share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
+    # Two overdue checkpoints are a violation. `club-life` may end without a quorum, and checks recovery instead.
+    if any(run["checkpoints_overdue"] == 1 and run["scenario"] != "club-life" for run in runs):
+        sentence = "finality was behind at the end, too briefly to tell whether it returns: raise --minutes"
+        findings.append(RateFinding(INCONCLUSIVE, sentence))
+    return findings
 
 
 def of_durability(runs: Runs) -> list[RateFinding]:

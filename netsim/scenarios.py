@@ -38,6 +38,7 @@ from netsim.engine.faults import (
     validate_plan,
 )
 from netsim.engine.replay import Recipe
+from netsim.network_rules import params_from_options
 from netsim.scenario_kinds import KINDS
 from node.exits import UsageError
 from node.files.input_files import read_input
@@ -149,6 +150,7 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
         "faults": [{"kind": table_of(fault), **asdict(fault)} for fault in faults if fault.at <= what.duration_ms],
         "is_whole_scenario": KINDS[scenario.kind].is_only_faults(scenario, options),
         "founders": count_founders(what.nodes, options),
+        "parameters": asdict(params_from_options(options)),
     }
 
 

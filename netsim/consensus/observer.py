@@ -179,6 +179,11 @@ class ConsensusObserver:
         return [self.epoch - epoch for epoch in range(self.final_epoch + 1, self.epoch - USUAL_LAG)]
 
     @property
+    def final_lags(self) -> list[int]:
+        """For each final checkpoint, the epochs until an honest node finalised it."""
+        return self._final_lags
+
+    @property
     def lags(self) -> list[int]:
         """For each checkpoint, the epochs until an honest node finalised it, or until now if it is overdue."""
         return self._final_lags + self._overdue_checkpoints()

@@ -47,9 +47,11 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
     if spread_ms:
         caption = f"99 % of blocks reach a node within {late['spread_ms']['p99'] / 1000:g} s"
     epochs = range(max(lags, default=0) + 1)
+    final = Counter(chronicle.final_lags)
     bars = Series(
-        "times", "bars", [(epoch, lags[epoch]) for epoch in epochs], tuple(f"{lags[epoch]:,}" for epoch in epochs)
+        "final", "bars", [(epoch, final[epoch]) for epoch in epochs], tuple(f"{final[epoch]:,}" for epoch in epochs)
     )
+    overdue = Series("still not final after this long", "dots", sorted((lags - final).items()))
     return (
         _timeline(chronicle),
         Figure(
@@ -74,7 +76,7 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
                     if len(epochs) > LABELS_MAX
                     else Axis("epochs until final", names=tuple(map(str, epochs))),
                     Axis("checkpoints", 0),
-                    (bars,) if lags else (),
+                    (bars, overdue) if overdue.points else (bars,) if lags else (),
                 ),
             ),
         ),
@@ -88,7 +90,7 @@ def _timeline(observer: ConsensusObserver) -> Figure:
     def series(label: str, field: str) -> Series:
         return Series(label, "line", [(sample.epoch, getattr(sample, field)) for sample in samples])
 
-    epochs = Axis("epoch", 0)
+    epochs = Axis("end of epoch", 0)
     lag = Axis("epochs waiting for finality", 0, 1.1 * max([4, *(sample.slowest_lag for sample in samples)]))
     counts = Axis("nodes", 0, 1.1 * max(4, len(observer.society.ids)))
     stalled = [sample.epoch for sample in samples if sample.lag > USUAL_LAG]
@@ -100,7 +102,7 @@ def _timeline(observer: ConsensusObserver) -> Figure:
         Panel(
             epochs,
             counts,
-            (series("voters", "voters"), series("online", "online"), series("clock accepted", "signing")),
+            (series("voters", "voters"), series("online", "online"), series("honest and on time", "signing")),
         ),
     )
     return Figure("timeline", "Finality over time", caption, panels)

@@ -101,7 +101,7 @@ class Slow:
 
 @dataclass(frozen=True, slots=True)
 class MassRestart:
-    """Within spread_ms, `share` per 1,000 nodes are killed, each for down_ms."""
+    """Within spread_ms, `share` per 1,000 nodes, and at least one, are killed, each for down_ms."""
 
     at: int
     share: int

@@ -341,7 +341,11 @@ def _nodes_of(fault: Fault) -> tuple[int, ...]:
 
 def _validate_fault(fault: Fault, nodes: int) -> list[str]:
     """Return the errors in a single fault, regardless of the other faults."""
-    wrong = [f"there is no node {node} among {nodes}" for node in _nodes_of(fault) if not 0 <= node < nodes]
+    wrong = [
+        f"there is no node {node} among {nodes}, which count from 0"
+        for node in _nodes_of(fault)
+        if not 0 <= node < nodes
+    ]
     if fault.at < 0:
         wrong.append("at must not be negative")
     match fault:

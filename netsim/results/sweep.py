@@ -94,13 +94,18 @@ def _notes(numbers: Mapping[str, Any]) -> list[str]:
     for point in numbers["points"]:
         failures = [f"seed {seed} failed {check}" for seed, check in point["broken"].items()]
         notes += [f"{numbers['option']}={point['value']}: {line}" for line in (*describe_evidence(point), *failures)]
+    if any(point["figures"].get("checkpoints_overdue", {}).get("mean") for point in numbers["points"]):
+        notes.append("overdue checkpoints count with their wait so far, so those times to finality are lower bounds")
     if len(numbers["seeds"]) == 1:
         notes.append("with one seed, a difference between values can be chance: add --seeds 4 for intervals")
     return notes
 
 
 def _create_commands(numbers: Mapping[str, Any]) -> list[str]:
-    return list(dict.fromkeys(point["network_create"] for point in numbers["points"]))
+    commands = {point["network_create"]: point["value"] for point in numbers["points"]}
+    if len(commands) == 1:
+        return [*commands]
+    return [f"{command}  # {numbers['option']}={value}" for command, value in commands.items()]
 
 
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
@@ -118,12 +123,20 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     for number, (name, metric) in enumerate(_metrics(numbers).items(), 1):
         known = [(point["value"], point["figures"][name]) for point in numbers["points"] if name in point["figures"]]
         means = [(value, metric.factor * one["mean"]) for value, one in known]
-        series = [Series("mean", "linked dots", means)]
+        failed = {point["value"]: point["verdict"] for point in numbers["points"] if point["verdict"] != HELD}
+        series = [Series("mean", "linked dots", [mean for mean in means if mean[0] not in failed])]
+        series += [
+            Series(verdict, "dots", [mean for mean in means if failed.get(mean[0]) == verdict])
+            for verdict in sorted({*failed.values()})
+        ]
         if len(numbers["seeds"]) > 1:
             ends = [(value, max(0.0, metric.factor * one[end])) for value, one in known for end in ("low", "high")]
             series.append(Series("95 % interval", "ranges", ends))
-        first, last = (f"{metric.format(one['mean'])} at {option} = {value:,}" for value, one in (known[0], known[-1]))
-        panel = Panel(axis, Axis(metric.unit, 0), tuple(series))
+        first, last = (
+            f"{metric.format(one['mean'])} at {option} = {value:,}" + (f" ({failed[value]})" if value in failed else "")
+            for value, one in (known[0], known[-1])
+        )
+        panel = Panel(axis, Axis(metric.unit, 0), tuple(one for one in series if one.points))
         charts.append(
             Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}, {last}", (panel,))
         )

@@ -11,12 +11,16 @@ import statistics
 import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import trio
 
+from consensus.params import Params
 from node.exits import UnavailableError, UsageError
+from node.network_spec.consensus_rules import params_of
+from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
 from node.testbed.devnet import POLL_S, Devnet
@@ -24,8 +28,8 @@ from pipeline.clock import wall_ms
 
 SUPPORTED: Final = ("crash", "restart", "freeze")
 """The faults that need only signals. Departures, churn and mass restarts arrive as crashes."""
-STALLED_CHECKPOINTS: Final = 2
-"""This many overdue checkpoints are a lag of more than three epochs, which also fails a simulation."""
+EPOCHS_MIN: Final = 3
+"""The shortest trial in which a checkpoint can become final."""
 
 
 class DaemonStep(NamedTuple):
@@ -64,10 +68,27 @@ async def read_plan(scenario: str, network: Path | None, nodes: int | None, minu
             f"a devnet cannot inject these faults: {', '.join(sorted(others))}. "
             "Use only crash, restart, freeze, gone, churn and mass_restart"
         )
+    if network is not None:
+        real = asdict(params_of(load(network)[1].genesis))
+        if changed := [f"{name}={value}" for name, value in plan["parameters"].items() if value != real[name]]:
+            raise UsageError(
+                f"{scenario} simulates {', '.join(changed)}, unlike {network}: remove those options, "
+                "or create the network with the command that the simulation's report shows"
+            )
     if not plan["faults"]:
         raise UsageError(f"{scenario} has no fault within its duration: add one, or use --minutes without --faults")
     steps = sorted((step for fault in plan["faults"] for step in _steps(fault)), key=lambda step: step.at_ms)
     return TrialPlan(plan["nodes"], plan["duration_ms"], tuple(steps))
+
+
+def check_duration(plan: TrialPlan, params: Params) -> None:
+    """Raise UsageError if a trial would end before anything can become final."""
+    least_ms = EPOCHS_MIN * params.hour_slots * params.slot_ms
+    if plan.duration_ms < least_ms:
+        raise UsageError(
+            f"a trial of this network needs at least {-(-least_ms // 60_000):,} minutes: raise --minutes, "
+            "or simulate and create a faster network with slot_s and hour_slots"
+        )
 
 
 def _steps(fault: dict[str, Any]) -> list[DaemonStep]:
@@ -164,9 +185,9 @@ def shortcoming(result: dict[str, Any], plan: TrialPlan) -> str:
     """Return why a trial did not pass, or an empty string if it did."""
     if plan.steps and not result["affected"]["nodes"]:
         return "no fault had an effect: plan the faults earlier, or raise --minutes"
-    if result["checkpoints_overdue"] >= STALLED_CHECKPOINTS:
-        return "finality had stalled at the end: keep two thirds of the nodes online, or allow more time to recover"
-    return "" if result["checkpoints_final"] else "no checkpoint became final: raise --minutes to three epochs or more"
+    if result["checkpoints_overdue"]:
+        return "finality was behind at the end: keep two thirds of the nodes online, or allow more time to recover"
+    return "" if result["checkpoints_final"] else "no checkpoint became final: raise --minutes"
 
 
 def describe(result: dict[str, Any]) -> list[str]:

@@ -227,6 +227,22 @@ def test_invalid_sweep_is_refused_before_any_run(options: tuple[str, ...], messa
     assert not Path("out").exists()
 
 
+def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait(run: Run) -> None:
+    scenario = 'base = "agree-steady"\nnodes = 4\nminutes = 2\n[options]\nslot_s = 5\nhour_slots = 3\n'
+    Path("late.toml").write_text(scenario + '[[faults.gone]]\nnodes = [1, 2, 3]\nat = "105s"\n')
+    code, result = run("late.toml", "--out", "out")
+    assert (code, result["verdict"], result["checkpoints_overdue"]) == (1, "inconclusive", 1)
+    final, overdue = next(figure for figure in read(Path("out")) if figure.name == "finality").panels[0].series
+    assert [sum(count for _, count in one.points) for one in (final, overdue)] == [result["checkpoints_final"], 1]
+
+
+def test_sweep_marks_the_values_that_failed(run: Run) -> None:
+    fast = ("--option", "slot_s=5", "--option", "hour_slots=3", "--option", "dead=20,60")
+    assert run("agree-dead", "--nodes", "5", "--minutes", "4", *fast, "--out", "out")[0] == 1
+    chart = next(figure for figure in read(Path("out")) if figure.title == "Time to finality, median")
+    assert [(one.label, one.points[0][0]) for one in chart.panels[0].series] == [("mean", 20), ("violated", 60)]
+
+
 def test_consensus_charts_keep_short_delays_and_equal_lines_visible(run: Run) -> None:
     run("agree-partition", "--nodes", "4", *SHORT, "--out", "out")
     charts = {figure.name: figure for figure in read(Path("out"))}

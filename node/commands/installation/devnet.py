@@ -15,6 +15,7 @@ from node.commands.options import CommandParser, not_logged
 from node.console import Console, shell_word
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.network_spec.network_file import Carrier
 from node.testbed import trial
@@ -91,6 +92,8 @@ async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> 
             plan = await trial.read_plan(args.faults, args.network, args.nodes, args.minutes)
         else:
             plan = trial.TrialPlan(NODES if args.nodes is None else args.nodes, 60_000 * args.minutes)
+        if like is not None:
+            trial.check_duration(plan, params_of(like.genesis))
         console.say(
             f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // 60_000} min in {folder} …"
         )

@@ -19,7 +19,8 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, defaults_of, differences, resolve, timing_of
 from node.testbed.devnet import NETWORK_FILE, create_nodes
-from node.testbed.trial import DaemonStep, read_plan
+from node.testbed.trial import DaemonStep, TrialPlan, check_duration, read_plan
+from tests.netsim.test_network_rules import network_file
 
 
 def simulated(scenario: str, settings: dict[str, int]) -> dict[str, int]:
@@ -117,3 +118,11 @@ async def test_devnet_takes_the_faults_of_a_scenario_or_refuses_it(tmp_path: Pat
     for scenario, message in (("agree-partition", "these faults: cut"), ("agree-equivocate", "needs attackers")):
         with pytest.raises(UsageError, match=message):
             await read_plan(scenario, None, 5, None)
+
+    network = network_file(tmp_path / "testnet.network", slot_s=60)
+    assert (await read_plan(str(file), network, None, 300)).steps
+    file.write_text(file.read_text() + "[options]\nslot_s = 90\n")
+    with pytest.raises(UsageError, match="simulates slot_ms=90000, unlike"):
+        await read_plan(str(file), network, None, 300)
+    with pytest.raises(UsageError, match="needs at least 180 minutes"):
+        check_duration(TrialPlan(4, 60_000), MAINNET)
