@@ -57,9 +57,9 @@ def _panel(axes: Any, panel: Panel) -> None:
                     label=one.label,
                 )
             case "dots":
-                axes.scatter(xs, ys, s=14, alpha=0.7, label=one.label)
+                axes.scatter(xs, ys, s=20, alpha=0.8, color=f"C{number}", clip_on=False, zorder=3, label=one.label)
             case "linked dots":
-                axes.plot(xs, ys, marker="o", clip_on=False, label=one.label)
+                axes.plot(xs, ys, marker="o", color=f"C{number}", clip_on=False, label=one.label)
             case "ranges":
                 axes.vlines(xs[::2], ys[::2], ys[1::2], color=f"C{number}", clip_on=False, label=one.label)
             case kind:
