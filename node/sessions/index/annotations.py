@@ -39,6 +39,8 @@ FOLDED_BYTES: Final = 256 << 10
 """An index up to this size is one body in a snapshot of the log. A larger one is complete only in the catalog."""
 BATCH: Final = 2048
 """Rows in one commit while the view is rebuilt."""
+_ENTRIES_PER_TURN: Final = 256
+"""A restore merges the entries of all sessions at once, and commands give up on a daemon that is silent for 10 s."""
 
 Change = Callable[[Index], Body | None]
 """An edit of the index: a call of one of its mutating methods."""
@@ -218,11 +220,8 @@ class Annotations:
             yield index, rows
             if not rows:
                 return
-            changed = [(self._read_entry(session), index.entry(session)) for session in index.take_changed()]
-            view = [row for old, new in changed if old != new for row in self._view.changes(old, new)]
-            holds = [row for old, new in changed for row in _hold_changes(old, new)]
+            view, holds, has_deletion = await self._derive_rows(index)
             sizes = sizes | {body_name(row.value): len(row.value) for row in rows if row.table == TABLE}
-            has_deletion = any(new is not None and new.deletion is not None for _, new in changed)
             is_opaque = index.opaque_merges != opaque_merges or any(row.value.startswith(PART) for row in rows)
             if has_deletion or (is_opaque and self.has_deletions()):
                 rows.append(Put(CATALOG, ERASE_BODIES, b""))
@@ -237,6 +236,19 @@ class Annotations:
             await self.hold()
         with suppress(NoSpaceError):  # the change is made, and the next one tries again
             await self._compact(index, sizes)
+
+    async def _derive_rows(self, index: Index) -> tuple[list[Put | Delete], list[Put | Delete], bool]:
+        """Return the changes to the view and to the holds, and whether a changed entry has a deletion."""
+        view, holds, has_deletion = list[Put | Delete](), list[Put | Delete](), False
+        for count, session in enumerate(index.take_changed(), 1):
+            old, new = self._read_entry(session), index.entry(session)
+            if old != new:
+                view += self._view.changes(old, new)
+            holds += _hold_changes(old, new)
+            has_deletion |= new is not None and new.deletion is not None
+            if count % _ENTRIES_PER_TURN == 0:
+                await trio.lowlevel.checkpoint()
+        return view, holds, has_deletion
 
     async def _compact(self, index: Index, sizes: dict[bytes, int]) -> None:
         """Join the stored index updates when they are many; rarely for a large index, since each join rewrites it."""

@@ -171,3 +171,28 @@ async def test_legal_hold_protects_existing_and_later_chunks() -> None:
     await annotations.edit(lambda index: index.release(made.opening.session))
     for chunk in made.chunks:
         chunks.delete(chunk.file)
+
+
+async def test_other_tasks_run_while_a_whole_index_is_merged(monkeypatch: pytest.MonkeyPatch) -> None:
+    other = Index(SECRETS.masters)
+    for number in range(1_000):
+        other.start(SessionId(number.to_bytes(32, "big")), NOW)
+    entry, read_per_turn = Index.entry, [0]
+
+    def counted(index: Index, session: SessionId) -> object:
+        read_per_turn[-1] += 1
+        return entry(index, session)
+
+    async def take_turns() -> None:
+        while True:
+            read_per_turn.append(0)
+            await trio.lowlevel.checkpoint()
+
+    monkeypatch.setattr(Index, "entry", counted)
+    annotations = annotations_on(MemoryStore())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(take_turns)
+        assert await annotations.merge([other.whole()]) == 1
+        nursery.cancel_scope.cancel()
+    assert sum(read_per_turn) == len(await annotations.entries()) == 1_000
+    assert max(read_per_turn) < 600  # trio may run one task twice before another
