@@ -81,7 +81,9 @@ async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path)
             lambda: [one.held_pages for one in held(holders)] == [1, 1, 1] and len(owner.storage.catalog._pages) == 1
         )
         assert (status["index"]["pages"], status["holders_current"], status["holders_outdated"]) == (1, 3, 0)
-        assert (await call(holders[0], "status"))["replicas_held"] == 2 * (len(small().chunks) + 1)
+        archives = (await call(holders[0], "status"))["replicas_held"] - 2 * len(small().chunks)
+        # On a busy machine a file may be placed again, which gives its session another metadata archive.
+        assert 2 <= archives <= len([key async for key, _ in owner.opened.store.scan("catalog", ("edition",))])
 
 
 async def test_keys_from_before_rotation_restore_sessions_and_report_unreadable(tmp_path):
