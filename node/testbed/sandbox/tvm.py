@@ -44,6 +44,8 @@ FACTOR_UNIT: Final = 10_000
 MEMORY_BYTES_MAX: Final = 3 << 20
 STEPS_PER_MS: Final = 10_000
 """The default speed of a node. It is an assumption: real nodes differ, and are slower when they wait for their disk."""
+STEPS: Final = 80 * STEPS_PER_MS
+"""What such a node does within the mainnet's CPU limit."""
 
 
 class CodeRun(NamedTuple):
@@ -187,7 +189,15 @@ def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, ch
 
 
 def run(
-    state: Any, sender: bytes, to: bytes, data: bytes, value: int, energy: int, code: bytes | None = None, *, steps: int
+    state: Any,
+    sender: bytes,
+    to: bytes,
+    data: bytes,
+    value: int,
+    energy: int,
+    code: bytes | None = None,
+    *,
+    steps: int = STEPS,
 ) -> CodeRun:
     """Call the contract at address `to`, or deploy `code` there, using at most `energy` and `steps`."""
     context = CancunTransactionContext(gas_price=0, origin=sender)  # type: ignore[arg-type]
