@@ -100,6 +100,16 @@ def resolve(settings: Mapping[str, int], defaults: Params = MAINNET) -> Params:
     return params
 
 
+def resolve_for_file(settings: Mapping[str, int], mode: Mode) -> Params:
+    """Like `resolve`, but also accept eras too short for a chain, which a network file has always been able to have."""
+    shortest = bounds()["era_hours"].low
+    if not 0 < settings.get("era_hours", shortest) < shortest:
+        return resolve(settings, defaults_of(mode))
+    period = max(shortest, settings.get("month_hours", shortest))
+    resolve({**settings, "era_hours": shortest, "month_hours": period}, defaults_of(mode))
+    return fitted(defaults_of(mode), settings)
+
+
 def _range_problem(name: str, value: int) -> str:
     parameter, factor = ALIASES.get(name, (name, 1))
     limit = bounds()[parameter]

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import NodeId
-from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule
+from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule, validate_params
 from consensus.records import pack
 from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
@@ -54,7 +54,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     mode = Mode[args.mode.upper()]
     settings = {"leader_rule": LeaderRule[args.leader_rule.upper()].value, **dict(args.set or [])}
-    params = parameters.resolve(settings, parameters.defaults_of(mode))
+    params = parameters.resolve_for_file(settings, mode)
     request = FoundingRequest(
         args.name,
         mode,
@@ -71,6 +71,8 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     with output(out, mode=0o644) as file:
         file.write(network.text.encode())
     console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
+    if problem := "; ".join(validate_params(params)):
+        console.warn(f"Warning: this network runs no chain, and so anchors nothing: {problem}.")
     has_joined = not args.no_join and _join_created(network, args.replicas_gb, home, console)
     joined = _report_joined(network.terms, home, console) if has_joined else {}
     _show(network, console, {"out": str(out), "joined": has_joined, **joined})

@@ -63,6 +63,19 @@ def test_both_programs_refuse_the_same_settings_under_the_names_given(settings: 
         simulated("agree-churn", settings)
 
 
+@pytest.mark.component
+def test_network_without_a_chain_can_be_created_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    home, file = ("--home", str(tmp_path / "home")), tmp_path / "short.network"
+    assert main(["init", "--insecure-plaintext-keys", *home]) == 0
+    create = ["network", "create", "short", "--no-join", "--out", str(file), "--set", "era_hours=2", *home]
+    assert main([*create, "--set", "rank_ms=50"]) == 2
+    assert main(create) == 0
+    assert "runs no chain" in capsys.readouterr().err
+    assert load(file)[1].genesis.timing.era_hours == 2
+
+
 def test_values_finer_than_a_network_file_can_be_simulated_and_are_rounded_for_a_testnet() -> None:
     settings = {"slot_ms": 1_500, "window_hours": 30}
     with pytest.raises(UsageError, match="use slot_ms=2000 and window_hours=48"):
