@@ -25,6 +25,7 @@ PLACEHOLDERS: Final = {
     "COMMAND": "status",
     "USDT": "0.3",
     "TRX": "5",
+    "PRICE": "0.3",
     "ADDRESS": TRON_ACCOUNT,
     "TRON-ACCOUNT": TRON_ACCOUNT,
     "SCOPE": "watch",

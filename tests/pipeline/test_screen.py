@@ -42,6 +42,7 @@ class Simulation:
     resized_in_grab: Area | None = None
     away: str = ""
     fps: int = 1000 // INTERVAL
+    rate: float = float("inf")
     key: bool = False
     stopped: bool = False
     messages: list[ScreenMessage] = field(default_factory=list)

@@ -183,6 +183,7 @@ def define_devnet(parser: CommandParser) -> None:
             "lucid-node devnet --network testnet.network --faults mine.toml",
         ],
     )
+    parser.keep_abbreviations("--nodes")
     parser.add_argument("--nodes", metavar="N", type=int, help=f"the number of nodes, 2 to 50 (default: {NODES})")
     parser.add_argument(
         "--transport",

@@ -88,13 +88,13 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     if distributes := args.distribute or _offer(console, "Distribute it to the signers now?", "it was not distributed"):
         result["nodes"] = nodes = distribute_batch(file, home, console)["nodes"]
         has_gone = any(node["problem"] is None for node in nodes)
-    named = "" if has_gone else f" {shell_word(out)}"
+    named = "" if has_gone else shell_word(out)
     if workers:
         console.say(
             f"The compliance key must first attest {format_count(workers, 'payment')} to node operators: "
-            f"`lucid-node payout attest{named} --template FILE` writes the list to fill in."
+            f"`{f'lucid-node payout attest --template FILE {named}'.rstrip()}` writes the list to fill in."
         )
-    console.say(f"Then two of the three signers run `lucid-node payout sign{named}`")
+    console.say(f"Then two of the three signers run `{f'lucid-node payout sign {named}'.rstrip()}`")
     console.result(result)
     return NO if distributes and not has_gone else DONE
 

@@ -69,7 +69,7 @@ def test_network_without_a_chain_can_be_created_with_a_warning(
 ) -> None:
     home, file = ("--home", str(tmp_path / "home")), tmp_path / "short.network"
     assert main(["init", "--insecure-plaintext-keys", *home]) == 0
-    create = ["network", "create", "short", "--no-join", "--out", str(file), "--set", "era_hours=2", *home]
+    create = ["network", "create", "short", "--mode=devnet", "--no-join", f"--out={file}", "--set=era_hours=2", *home]
     assert main([*create, "--set", "rank_ms=50"]) == 2
     assert main(create) == 0
     assert "runs no chain" in capsys.readouterr().err
