@@ -63,7 +63,10 @@ def _panel(axes: Any, panel: Panel) -> None:
             case "ranges":
                 axes.vlines(xs[::2], ys[::2], ys[1::2], color=f"C{number}", clip_on=False, label=one.label)
             case kind:
-                styles: dict[str, dict[str, Any]] = {" under": {"linewidth": 7, "alpha": 0.35}, " over": {"dashes": (3, 4 * number - 5)}}
+                styles: dict[str, dict[str, Any]] = {
+                    " under": {"linewidth": 7, "alpha": 0.35},
+                    " over": {"dashes": (3, 4 * number - 5)},
+                }
                 stroke = styles.get(stroke_of(panel, number), {})
                 axes.plot(xs, ys, drawstyle="steps-post" if kind == "step" else "default", label=one.label, **stroke)
     for name, axis in (("x", panel.x), ("y", panel.y)):
