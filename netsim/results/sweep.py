@@ -119,11 +119,11 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     option = numbers["option"]
     label = f"{option}: {describe_option(named(numbers['scenario']), option)}"
     axis = Axis(label if LETTER * len(label) < WIDTH else option)
+    failed = {point["value"]: point["verdict"] for point in numbers["points"] if point["verdict"] != HELD}
     charts = []
     for number, (name, metric) in enumerate(_metrics(numbers).items(), 1):
         known = [(point["value"], point["figures"][name]) for point in numbers["points"] if name in point["figures"]]
         means = [(value, metric.factor * one["mean"]) for value, one in known]
-        failed = {point["value"]: point["verdict"] for point in numbers["points"] if point["verdict"] != HELD}
         series = [Series("mean", "linked dots", [mean for mean in means if mean[0] not in failed])]
         series += [
             Series(verdict, "dots", [mean for mean in means if failed.get(mean[0]) == verdict])

@@ -40,7 +40,7 @@ async def find_made(tron: Tron, payouts: Payouts, file: BatchFile, orders: Seque
 async def wait_paid_elsewhere(
     tron: Tron, payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]
 ) -> dict[Digest, PaidBy]:
-    """Return the orders that are carried out for good, by transaction ID. Raises UnavailableError.
+    """Return the orders whose effect is final, by transaction ID. Raises UnavailableError.
 
     A payment that is in a block is waited for, because only a final one tells whose transaction has made it.
     """

@@ -21,7 +21,7 @@ from node.payouts.batches.batch import NEEDED, SIGNING
 from node.payouts.batches.prepare import LASTS_MS
 from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner, keys_and_caps
-from node.payouts.multisig.order_progress import OrderProgress, OrderTracker
+from node.payouts.multisig.order_progress import OrderProgress, OrderTracker, call_of
 from node.payouts.multisig.shared_sending import SIGNED, send_shared
 from node.payouts.multisig.treasury import missing_signers
 from node.tron import routers
@@ -221,9 +221,7 @@ class TreasuryOrderApi:
         if at == 0:
             await self._check(request, transactions)
         else:
-            call = read(signed.raw).operation
-            assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
-            await self._simulate(call)
+            await self._simulate(call_of(signed))
         if await missing_signers(self._tron, signed):
             raise CheckFailedError(
                 "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"

@@ -56,7 +56,7 @@ class OrderTracker:
         """Return an order's progress, which follows from its calls. Raises CommandError."""
         if set(await self._states(transactions)) == {OutcomeState.SOLID}:
             return OrderProgress([txid(signed.raw) for signed in transactions], _CARRIED_OUT)
-        first, *others = map(_call_of, transactions)
+        first, *others = map(call_of, transactions)
         if not others:
             return OrderProgress((), await self._router_done(request, first))
         payments = [payment for call in others if (payment := routers.parse_payment_call(call.data)) is not None]
@@ -75,7 +75,7 @@ class OrderTracker:
         unsent = [payment for payment, is_sent in zip(payments, is_final[1:], strict=True) if not is_sent]
         if not unsent:
             return OrderProgress(final, _CARRIED_OUT)
-        left = await self._left_in(_call_of(transactions[1]).contract, unsent) if is_final[0] else ""
+        left = await self._left_in(call_of(transactions[1]).contract, unsent) if is_final[0] else ""
         if all(made.get(payment.id) == payment for payment in unsent):
             return OrderProgress(final, "Another order has made the same payment, which is not repeated.", left=left)
         if taken := [payment for payment in unsent if payment.id in made]:
@@ -126,7 +126,8 @@ class OrderTracker:
         return ""
 
 
-def _call_of(signed: SignedTransaction) -> ContractCall:
+def call_of(signed: SignedTransaction) -> ContractCall:
+    """Return the call that a transaction of an order makes."""
     call = read(signed.raw).operation
     assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
     return call
