@@ -134,8 +134,8 @@ def main() -> int:
         nargs="+",
         default=(),
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
-        "link: only share, access or distant (80 minutes)",
+        help="session: measure only these of lucid, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
+        "link: only share, access or distant (100 minutes)",
     )
     parser.add_argument(
         "--rtt",

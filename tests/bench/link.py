@@ -46,6 +46,7 @@ from tests.system.waiting import awaited
 RTTS: Final = (0, 300)
 PARTS: Final = ("share", "access", "distant")
 PINGS: Final = 7
+ONE_CIRCUIT: Final = "Lucid, one circuit"
 Programs = dict[str, Sequence[str]]
 Handler = Callable[[trio.SocketStream], Awaitable[None]]
 
@@ -113,10 +114,14 @@ async def _round_trip_ms(socks: Path, echo: Onion) -> int:
 
 
 @asynccontextmanager
-async def _share(program: Sequence[str], home: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
+async def _share(
+    program: Sequence[str], home: Path, torrc: str, display: str, settings: str
+) -> AsyncIterator[tuple[str, float]]:
     """Run `share --link` in a new data directory. Yield the link and the seconds until it was reachable."""
     home.mkdir(mode=0o700)
     (home / "torrc").write_text(torrc)
+    if settings:
+        (home / "config.toml").write_text(settings)
     (passphrase := home.with_suffix(".passphrase")).write_text(secrets.token_hex())
     started = time.monotonic()
     async with sharing(
@@ -143,10 +148,11 @@ async def _compare(
     """Measure all products in one browser. `line` makes a row from a product's name and its figures."""
     rows = []
     for number, (name, program) in enumerate(programs.items()):
+        settings = "[tor]\nseveral_circuits = false\n" * (name == ONE_CIRCUIT)
         async with (
             virtual_display(*SIZE) as display,
             working(display, "scrolling"),
-            _share(program, folder / f"home{number}", torrc, display) as (link, reachable),
+            _share(program, folder / f"home{number}", torrc, display, settings) as (link, reachable),
         ):
             figures = await _visit(browser, link, asks_consent=True)
             rows.append(line(f"{name} ({await browser.page.run('return lucid.decoder')})", reachable, *figures))
@@ -175,7 +181,7 @@ async def _measure(
     folder: Path, rtts: Sequence[int], mbit: float, parts: Sequence[str], rounds: int
 ) -> tuple[list[Row], list[AccessRow]]:
     rows, access_rows = list[Row](), list[AccessRow]()
-    programs = {"Lucid": THIS, "0.3.0": check_out_program("c0da4dcd", folder / "0.3.0")}
+    programs = {"Lucid": THIS, ONE_CIRCUIT: THIS, "0.3.0": check_out_program("c0da4dcd", folder / "0.3.0")}
     async with (
         tor_network(folder / "net") as net,
         open_tor(ManagedTor(folder / "host", net.torrc), TorLimits()) as host,

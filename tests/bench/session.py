@@ -31,7 +31,7 @@ from tests.bench.line import Line, line, onions
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
 from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, Size, share_x_cookie
-from tests.bench.sharing import LUCID, RELEASE
+from tests.bench.sharing import LATEST_RELEASE, LUCID, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
@@ -43,7 +43,7 @@ OWN_S, SETTLE_S, LAST_S, FIRST_S = 2.0, 1.0, 4.0, 30.0
 IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
 """The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
-REMOTES: Final = (LUCID, RELEASE, *PEERS, NOVNC)
+REMOTES: Final = (LUCID, LATEST_RELEASE, RELEASE, *PEERS, NOVNC)
 
 
 @dataclass(frozen=True, slots=True)

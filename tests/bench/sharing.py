@@ -4,12 +4,12 @@ The benchmark takes the daemon's role of connecting the guest and passing on its
 place of Tor.
 """
 
+import io
 import json
 import os
 import signal
-import tarfile
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 from fractions import Fraction
 from functools import partial
 from pathlib import Path
@@ -21,11 +21,10 @@ import trio
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
 from node.control.client import short_socket_path
-from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.home.data_directory import Home
 from node.sharing.invitation import Invitation, read
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageKind, SharingMessageReader
 from node.testbed.cli_runner import command
-from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
@@ -33,9 +32,8 @@ from pipeline.video.boxes import picture_of
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 from tests.bench.desk import SIDE, SQUARES, band_top
 from tests.bench.remotes import Guest, Host, Remote, Seen, Size, add_reading
-from tests.system.homes import connected
-
-RELEASE_SOURCE = Path(__file__).parents[1] / "released" / "7bd35fb-source.tar.xz"
+from tests.released.archives import check_out_program, unpack_program
+from tests.system.homes import Homes
 
 
 class DecodingGuest:
@@ -115,9 +113,12 @@ async def _connect_guest(folder: Path, node: NodeId) -> trio.SocketStream:
 async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncIterator[Host]:
     reading, writing = os.pipe()
     keys = KeyPair.from_seed(os.urandom(32))
-    async with devnet(folder, 2, Carrier.LOOPBACK, TIMINGS[Mode.SANDBOX]) as net, virtual_display(*size) as display:
-        home = net.nodes[1].home
-        await connected(net)
+    homes = Homes(folder, rules=1)  # which every release can read
+    with redirect_stdout(io.StringIO()) as unread, redirect_stderr(unread):
+        homes.make([0, 1])
+    async with homes.daemon(0), homes.daemon(1), virtual_display(*size) as display:
+        home = Home(homes.path(1))
+        await homes.met([0, 1])
         words = ["share", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
         sharing = child([*prefix, *command(home.path, words)], stdout=writing, stderr=2, ending=signal.SIGTERM)
         async with trio.lowlevel.FdStream(reading) as out, sharing as owner:
@@ -136,14 +137,13 @@ async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> Async
 
 
 @asynccontextmanager
-async def _shared_by_release(folder: Path, size: Size) -> AsyncIterator[Host]:
-    """Run the `share` command of release 7bd35fb. The daemons, which are not measured, are those of this checkout."""
-    with tarfile.open(RELEASE_SOURCE) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
-        archive.extractall(folder / "release")
+async def _shared_by_release(unpack: Callable[[Path], list[str]], folder: Path, size: Size) -> AsyncIterator[Host]:
+    """Run the `share` command of a release. The daemons, which are not measured, are those of this checkout."""
+    unpack(folder / "release")
     async with _shared(folder, size, ["env", f"PYTHONPATH={folder / 'release'}"]) as host:
         yield host
 
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
-RELEASE = Remote("7bd35fb", LUCID.programs, _shared_by_release)
+RELEASE = Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, unpack_program))
+LATEST_RELEASE = Remote("0.3.0", LUCID.programs, partial(_shared_by_release, partial(check_out_program, "c0da4dcd")))
