@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
-SLOWEST_LINK: Final = 64
+CONGESTED_LINK: Final = 64
+SLOWEST_LINK: Final = 65
 UNLIMITED_LINK: Final = 255
 RATE_MIN: Final = 64_000
 """The bytes per second for SLOWEST_LINK. However slow a guest claims to be, a 720p page is then sharp within 5 s."""
@@ -28,12 +29,16 @@ _HEAD: Final = struct.Struct(">BBQI")
 
 
 def link_code(rate: float) -> int:
-    """Return the request that limits the frames to a link of that many bytes per second."""
+    """Return the request that limits the frames to a link of that many bytes per second. 0 means congested."""
+    if not rate:
+        return CONGESTED_LINK
     return round(min(UNLIMITED_LINK, SLOWEST_LINK + _STEPS * math.log2(max(rate, RATE_MIN) / RATE_MIN)))
 
 
 def link_rate(code: int) -> float:
     """Return the bytes per second that a request stands for."""
+    if code == CONGESTED_LINK:
+        return 0
     return math.inf if code == UNLIMITED_LINK else RATE_MIN * math.pow(2, (code - SLOWEST_LINK) / _STEPS)
 
 

@@ -29,10 +29,10 @@ from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.sources.encoding.segment import SegmentEncoder, SendMessage
 from pipeline.sources.encoding.throttle import Thermometer, Throttle
 from pipeline.sources.messages import (
+    CONGESTED_LINK,
     KEYFRAME,
     NEEDS_PORTAL,
     NO_SERVER,
-    SLOWEST_LINK,
     Flag,
     MessageKind,
     ScreenMessage,
@@ -148,7 +148,7 @@ class ParentRequests:
             asked = os.read(self._fd, 64)
             self.stopped = not asked
             for wish in asked:
-                if wish >= SLOWEST_LINK:
+                if wish >= CONGESTED_LINK:
                     self.rate = link_rate(wish)
                 elif wish != KEYFRAME:
                     self.fps = wish

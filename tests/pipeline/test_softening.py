@@ -71,6 +71,20 @@ def test_soft_page_scrolls_as_cheaply_as_a_sharp_one(page, shift):
     assert max(len(frame.body) for frame in recording.frames[2:]) < 0.3 * RATE
 
 
+def test_scrolling_is_soft_while_the_link_is_congested_and_a_still_page_becomes_sharp_anyway(page):
+    sizes = {}
+    for rate in (1_000_000, 0):
+        recording = recording_at(inf)
+        for top in range(0, 360, 72):
+            recording.screen[:] = page[top : top + HEIGHT]
+            recording.step()
+            recording.rate = rate
+        sizes[rate] = sum(len(frame.body) for frame in recording.frames[2:])
+    assert sizes[0] < sizes[1_000_000] / 2
+    recording.rest(5_000)
+    assert quality(recording) > SHARP_DB
+
+
 def test_recording_ends_sharp(page):
     recording = recording_at(RATE)
     recording.screen[:] = page[:HEIGHT]
@@ -86,7 +100,7 @@ def test_random_changes_leave_nothing_soft(page, seed):
         top = min(max(0, top + draw.choice([-36, -7, 0, 4, 18, 150])), len(page) - HEIGHT)
         rows = slice(draw.choice([0, 0, 100]), HEIGHT)
         recording.screen[rows] = page[top : top + HEIGHT][rows]
-        recording.rate = draw.choice([RATE, RATE, inf])
+        recording.rate = draw.choice([RATE, RATE, inf, 0])
         recording.rest(draw.choice([1, 1, 8]) * STEP_MS)
     recording.rest(5_000)
     sharp = recording_at(inf)
@@ -99,7 +113,7 @@ def test_random_changes_leave_nothing_soft(page, seed):
 
 
 def test_rate_reaches_the_screen_process_roughly_and_has_a_floor():
-    assert [link_rate(link_code(rate)) for rate in (0, 1, inf)] == [RATE_MIN, RATE_MIN, inf]
+    assert [link_rate(link_code(rate)) for rate in (0, 1, inf)] == [0, RATE_MIN, inf]
     assert link_code(1e30) == UNLIMITED_LINK
     for rate in (70_000, 125_000, 500_000, 1e8):
         assert link_rate(link_code(rate)) == pytest.approx(rate, rel=0.05)

@@ -29,7 +29,7 @@ class FrameControl(Protocol):
         """Limit the frame rate to `fps`."""
 
     def fit_link(self, rate: float) -> None:
-        """Keep large changes and tiles from blocking a link of `rate` bytes per second."""
+        """Keep large changes and tiles from blocking a link of `rate` bytes per second, or 0 if it is congested."""
 
 
 class Broadcast:

@@ -98,8 +98,8 @@ class Guest:
 
     @property
     def link_rate(self) -> float:
-        """The bytes per second that the connection carries, or infinity until that is known."""
-        return self._pacer.rate
+        """The bytes per second that the connection carries: infinity until that is known, and 0 if congested."""
+        return 0 if self._pacer.is_congested(trio.current_time()) and not self.is_silent else self._pacer.rate
 
     @property
     def title(self) -> str:

@@ -16,6 +16,8 @@ from pipeline.video.tiles import payloads
 
 BEHIND_S: Final = 0.3
 """How much longer than the best round trip a frame may be in flight before the next ones wait."""
+QUEUE_S: Final = 0.15
+"""How much more than a round trip's worth of frames may be under way before the link counts as congested."""
 LOST_S: Final = 1.5
 """The age at which waiting frames are dropped, unless that would gain nothing."""
 TILES_BYTES: Final = 4_000
@@ -147,6 +149,14 @@ class FramePacer:
         patience = self._best + BEHIND_S + min(2 * self._spread, 1.0)  # over Tor no two round trips are alike
         patience += sent.size / RATE if sent.size > HEAVY_BYTES else 0
         return now - max(sent.at, self._cleared_at) > patience
+
+    def is_congested(self, now: float) -> bool:
+        """Return whether the frames are late, and too many for the link's rate. Jitter alone is only the former."""
+        if not self._in_flight:
+            return False
+        allowed_s = self._best + QUEUE_S
+        size = sum(sent.size for sent in self._in_flight.values()) + sum(len(one.frame.data) for one in self._waiting)
+        return now - next(iter(self._in_flight.values())).at > allowed_s and size > self.rate * allowed_s
 
     def _is_blocked(self, now: float) -> bool:
         return self.is_behind(now) and now - self._sent_at < RETRY_S

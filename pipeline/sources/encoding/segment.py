@@ -10,7 +10,7 @@ from pipeline.sources.encoding.encoders import Encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder
 from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
-from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
+from pipeline.sources.messages import RATE_MIN, Flag, MessageKind, ScreenMessage
 from pipeline.sources.x11.viewport import Area
 from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
 from pipeline.video.tiles import TileUpdate, pack_update
@@ -67,10 +67,11 @@ class SegmentEncoder:
     ) -> bool:
         """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary.
 
-        `rate` is the bytes per second of the slowest link that the frames must not block.
+        `rate` is the bytes per second of the slowest link that the frames must not block, or 0 if it is congested.
         """
         rate = inf if Flag.LAST in flags else rate  # a recording ends sharp
-        self.buffer.soften_if_larger(rate * softening.SHARP_S)
+        self.buffer.soften_if_larger(rate * softening.SHARP_S or softening.CONGESTED_BYTES)
+        rate = rate or RATE_MIN
         changed, rects, search = self.buffer.take_changes()
         self._changed_at = at if rects else self._changed_at
         spare = rate * softening.SPARE_SHARE * min(max(at - self._encoded_at, self._interval_ms), STILL_MS) / 1000

@@ -12,6 +12,8 @@ from pipeline.video.tile_layer import Pixels
 
 SHARP_S: Final = 0.7
 """The longest time for which a sharp change may occupy the link. A 720p page at 4 Mbit/s is well within it."""
+CONGESTED_BYTES: Final = 3_000
+"""The largest sharp change while frames queue: a line of text. A lower frame rate does not make scrolling smaller."""
 SPARE_SHARE: Final = 0.7
 """The share of the link that sharpening and tiles may use."""
 CELL_BYTES: Final = 50

@@ -187,3 +187,23 @@ def test_link_rate_is_learnt_from_large_frames_even_if_they_queue(rate):
     for acknowledgement in acknowledgements:
         pacer.acknowledge(*acknowledgement)
     assert pacer.rate == pytest.approx(rate, rel=0.1)
+
+
+@pytest.mark.parametrize(
+    ("size", "waited_s", "is_congested"),
+    [(11_000, 0.5, True), (11_000, 0.4, False), (500, 3.0, False)],
+    ids=["queue", "burst within a round trip", "stall"],
+)
+def test_link_is_congested_only_if_frames_are_both_late_and_too_many(size, waited_s, is_congested):
+    pacer, rate, round_trip = FramePacer(), 125_000, 0.3
+
+    def send(now, number, size):
+        pacer.offer(now, b"", number, boxes.frame(number, number, bytes(size), key=number == 1), is_key=number == 1)
+        assert pacer.take(now)
+
+    for number, known in enumerate([150_000, 0], 1):
+        send(2 * number, number, known)
+        pacer.acknowledge(2 * number + round_trip + known / rate, number)
+    for number in range(3, 10):
+        send(10, number, size)
+    assert pacer.is_congested(10 + waited_s) is is_congested
