@@ -30,6 +30,7 @@ const gateway = {isUp: true, allowsFetch: true}
 let socket, delay = 0, failedAt = 0
 // As in Firefox's WebSocketChannel.cpp: each failure delays the next opening by half as much again, up to a minute.
 class WebSocket {
+  static CONNECTING = 0
   static OPEN = 1
   constructor() {
     socket = this
@@ -45,7 +46,7 @@ class WebSocket {
   send() {}
   close() { this.isOpen = false }
 }
-const fetch = async () => { if (!gateway.isUp || !gateway.allowsFetch) throw new TypeError("NetworkError") }
+let fetch = async () => { if (!gateway.isUp || !gateway.allowsFetch) throw new TypeError("NetworkError") }
 const receive = (kind, fields) => socket.onmessage({data: Buffer.from(kind + JSON.stringify(fields))})
 """
 START = """
@@ -64,9 +65,11 @@ def viewer():
     return bundle_script("../../../../tests/viewer/link_route.ts", "--global-name=module")
 
 
-def run(steps):
+def run(steps, before=""):
     """Run statements once the first WebSocket is open, and return their result."""
-    script = f"(async () => {{{BROWSER}{viewer()}{START}{steps}}})().then(found => console.log(JSON.stringify(found)))"
+    script = (
+        f"(async () => {{{BROWSER}{before}{viewer()}{START}{steps}}})().then(it => console.log(JSON.stringify(it)))"
+    )
     return json.loads(subprocess.run([NODE], input=script, check=True, stdout=subprocess.PIPE, text=True).stdout)
 
 
@@ -119,3 +122,27 @@ def test_round_trip_is_hidden_during_a_silence():
         module.setUpSession(); receive("R", {guests: 2, ms: 153})
         await pass(10); const before = $("line").textContent
         await pass(10); return [before, $("line").textContent]""") == ["2 guests · 153 ms", "2 guests"]
+
+
+EARLY = """
+const sent = [], posted = []
+const early = globalThis.earlySocket = {url: "ws://127.0.0.1:1/desk", readyState: 0, close() {}}
+early.send = message => sent.push(String.fromCharCode(message[0]))
+fetch = async (url, {body}) => (posted.push(Object.keys(JSON.parse(body))[0]), RESPONSE)
+"""
+
+
+def test_handshake_begins_while_the_websocket_opens_and_its_messages_wait_for_that():
+    response = "{ok: true, arrayBuffer: async () => Buffer.from('T{}')}"
+    assert run(
+        """module.send("C", "agreed"); const before = [...sent]
+        early.readyState = 1; early.onopen(); return [posted, before, sent]""",
+        EARLY.replace("RESPONSE", response),
+    ) == [["secret"], [], ["C"]]
+
+
+def test_failed_request_leaves_the_handshake_to_a_new_websocket():
+    assert run("await pass(2); return [posted, socket.isOpen]", EARLY.replace("RESPONSE", "{ok: false}")) == [
+        ["secret"],
+        True,
+    ]

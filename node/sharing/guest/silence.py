@@ -11,6 +11,7 @@ import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.net.http import PrefixedStream
+from node.net.quick_acks import acknowledge_now
 
 SILENCE_S: Final = 60.0
 """How long a circuit may deliver no byte at all. The viewer has the same value, in link/silence.ts."""
@@ -30,7 +31,9 @@ class WatchedStream(PrefixedStream):
         silent_s = 0.0  # counted in steps, so that the time for which this process is suspended is left out
         while silent_s < self._patience_s():
             with trio.move_on_after(PING_S):
-                return await super().receive_some(max_bytes)
+                data = await super().receive_some(max_bytes)
+                acknowledge_now(self._stream)
+                return data
             silent_s += PING_S
             self._quiet.set()
         await self.aclose()  # this also wakes a blocked sender

@@ -83,9 +83,13 @@ class CircuitGateway:
                     try:
                         await self._admit(connection, socket, *await socket.receive())
                     except GuestRefusedError as error:
-                        self._entrance.on_refused()
-                        await socket.send(SharingMessageKind.NO, json.dumps(str(error)).encode())
+                        await socket.send(SharingMessageKind.NO, self._refusal(error))
                 nursery.cancel_scope.cancel()
+
+    def _refusal(self, error: GuestRefusedError) -> bytes:
+        """Report a refusal to the desktop, and return the content of the guest's NO message."""
+        self._entrance.on_refused()
+        return json.dumps(str(error)).encode()
 
     async def _admit(self, connection: GatewayConnection, socket: WebSocketStream, kind: int, content: bytes) -> None:
         """Serve a WebSocket, given its first message. Raises BadMessageError or GuestRefusedError."""

@@ -2,6 +2,7 @@
 
     GET /                    the viewer
     GET /desk                a WebSocket: the link's handshake and then the sharing protocol, or an additional circuit
+    POST /desk               the handshake's first exchange, for a page whose WebSocket is still opening
     /files/TOKEN/…           a browser's file transfers, which GuestFiles carries out as it does for `connect`
 
 Admission, rights and policies are the desktop's business, so they are the same for every guest.
@@ -20,16 +21,14 @@ from node.net.nursery import bare_nursery
 from node.sharing.connections.admission import recording_notice
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_list import GuestState
-from node.sharing.connections.guests import LinkGuest
+from node.sharing.connections.guests import GuestRefusedError, LinkGuest
 from node.sharing.guest.guest_files import FILES
 from node.sharing.links.circuit_gateway import CircuitGateway
-from node.sharing.links.gateway_connections import (
-    GatewayConnection,
-)
+from node.sharing.links.gateway_connections import GatewayConnection
 from node.sharing.links.link_files import LinkFiles
-from node.sharing.links.link_handshake import OwnerHandshake
+from node.sharing.links.link_handshake import MESSAGE_BYTES, OwnerHandshake
 from node.sharing.links.websocket_stream import WebSocketStream
-from node.sharing.protocol import SharingMessageKind
+from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.sharing.viewer_file import send_viewer
 
 _ESCAPED_FRAGMENT: Final = ("/%23", "/%25")
@@ -83,7 +82,22 @@ class Gateway(CircuitGateway):
             with suppress(ValueError, RecursionError):  # a malformed query
                 return await files.serve(http, request, name)
             return False
+        if request.method == b"POST" and path == "/desk":
+            return await self._greet_ahead(http)
         return await super()._answer(connection, http, request)
+
+    async def _greet_ahead(self, http: HttpConnection) -> bool:
+        """Respond with the message that the WebSocket would have delivered."""
+        hello = b""
+        while part := await http.part():
+            hello = (hello + part)[: MESSAGE_BYTES + 1]
+        try:
+            kind, content = SharingMessageKind.KEY, self._handshake.challenge_ahead(hello)
+        except BadMessageError:
+            return await http.answer(400, b"this is not a link's handshake\n")
+        except GuestRefusedError as error:
+            kind, content = SharingMessageKind.NO, self._refusal(error)
+        return await http.answer(200, bytes((kind,)) + content)
 
     async def _answer_other(self, http: HttpConnection, request: HttpRequest) -> bool:
         path = request.target.decode("latin-1")
@@ -97,9 +111,11 @@ class Gateway(CircuitGateway):
         if kind != SharingMessageKind.KEY:
             await super()._admit(connection, socket, kind, content)
             return
-        challenge = self._handshake.challenge(content)
-        await socket.send(SharingMessageKind.KEY, challenge.message)
-        guest = self._handshake.finish(challenge, await socket.expect(SharingMessageKind.KEY))
+        if (challenge := self._handshake.resume(content)) is None:
+            challenge = self._handshake.challenge(content)
+            await socket.send(SharingMessageKind.KEY, challenge.message)
+            content = await socket.expect(SharingMessageKind.KEY)
+        guest = self._handshake.finish(challenge, content)
         connection.is_desktop = True
         self._connections.authenticate(connection, guest.key)
         listed = self._desktop.guest_list.get(guest.key)

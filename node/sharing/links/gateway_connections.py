@@ -14,6 +14,7 @@ import trio
 
 from consensus.ids import NodeId
 from node.net.http import HttpConnection, HttpRequest, NoHttp
+from node.net.quick_acks import acknowledge_now
 from node.sharing.circuits.owner_bundle import CIRCUITS_MAX
 
 _CORS: Final = (
@@ -44,7 +45,9 @@ class GatewayConnection(trio.abc.Stream):
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
         """Receive data. Raises trio.BrokenResourceError if a stranger has sent too much."""
         if self.guest is not None:
-            return await self._stream.receive_some(max_bytes)
+            data = await self._stream.receive_some(max_bytes)
+            acknowledge_now(self._stream)
+            return data
         if not self._left:
             raise trio.BrokenResourceError("too much data before authentication")
         data = await self._stream.receive_some(min(max_bytes or self._left, self._left))

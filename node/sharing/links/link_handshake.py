@@ -12,6 +12,7 @@ sides the same code, and has one chance in a million. Source: RFC 6189 §4.4.1.1
 import json
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -73,6 +74,7 @@ class OwnerHandshake:
         self._identity = identity
         self._redeem = redeem
         self._commitments = dict[NodeId, _Commitment]()
+        self._ahead = dict[NodeId, Challenge]()
 
     def challenge(self, content: bytes) -> Challenge:
         """Answer a guest's first message. Raises BadMessageError or GuestRefusedError."""
@@ -97,6 +99,21 @@ class OwnerHandshake:
             terms=self._terms_for(key) if in_browser else None,
         )
         return Challenge(key, value, token, message)
+
+    def challenge_ahead(self, content: bytes) -> bytes:
+        """Answer a first message that has come before its WebSocket, and keep the challenge for `resume`."""
+        challenge = self.challenge(content)
+        self._ahead[challenge.key] = challenge
+        return challenge.message
+
+    def resume(self, content: bytes) -> Challenge | None:
+        """Return the kept challenge that a second message names, once. Return None for any other message."""
+        with suppress(BadMessageError):
+            value = _parse(content, challenge=32)["challenge"]
+            for challenge in self._ahead.values():
+                if secrets.compare_digest(challenge.value, value):
+                    return self._ahead.pop(challenge.key)
+        return None
 
     def finish(self, challenge: Challenge, content: bytes) -> LinkGuest:
         """Check a guest's second message. Raises BadMessageError or GuestRefusedError."""

@@ -1,7 +1,9 @@
 """The gateway of a link: the handshake, its limits before authentication, signed deliveries and chat."""
 
+import fcntl
 import io
 import json
+import termios
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 
@@ -10,7 +12,7 @@ import trio
 from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
-from trio.testing import memory_stream_pair, wait_all_tasks_blocked
+from trio.testing import memory_stream_pair, open_stream_to_socket_listener, wait_all_tasks_blocked
 
 from consensus.records import unpack
 from node.exits import CheckFailedError, UsageError
@@ -24,7 +26,7 @@ from node.sharing.links.gateway_connections import (
     GatewayConnections,
 )
 from node.sharing.links.link import Link, is_link, read_link
-from node.sharing.links.link_handshake import GuestHandshake, OwnerHandshake
+from node.sharing.links.link_handshake import MESSAGE_BYTES, GuestHandshake, OwnerHandshake
 from node.sharing.protocol import BadMessageError, SharingMessage
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.sharing.view_receipts import receipt_fields
@@ -121,6 +123,56 @@ async def test_expired_link_and_another_owner_are_refused():
             with pytest.raises(CheckFailedError, match=cause):
                 async with stage.connector(link, KEYS[0]).open():
                     pass
+
+
+async def post(stage, body):
+    async with await trio.open_tcp_stream("127.0.0.1", stage.port) as stream:
+        await stream.send_all(b"POST /desk HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        head, _, content = b"".join([part async for part in stream]).partition(b"\r\n\r\n")
+    return int(head.split()[1]), content
+
+
+async def test_handshake_that_begins_with_a_request_continues_on_one_websocket():
+    async with linked_desktop() as stage:
+        link = stage.link()
+        guest = GuestHandshake(link, KEYS[0])
+        status, message = await post(stage, guest.hello())
+        assert (status, message[0]) == (200, Kind.KEY)
+        reply, desktop = guest.answer(message[1:])
+        reply = json.dumps(json.loads(reply) | {"challenge": json.loads(message[1:])["challenge"]}).encode()
+        answers = []
+        for _ in range(2):
+            async with stage.connector(link, KEYS[0]).open_socket() as socket:
+                await socket.send(Kind.KEY, reply)
+                await socket.send(Kind.HELLO, link.secret)
+                answers.append((await socket.receive_some())[:1])
+        assert answers == [bytes((Kind.TERMS,)), b""]
+        assert [(one.key, one.code) for one in stage.announced] == [(KEYS[0].public, desktop.code)]
+
+
+async def test_request_with_a_used_link_or_no_handshake_is_refused():
+    async with linked_desktop() as stage:
+        link = stage.link()
+        first, second = (GuestHandshake(link, keys).hello() for keys in KEYS[:2])
+        await post(stage, first)
+        _, message = await post(stage, second)
+        assert (message[0], "already used" in json.loads(message[1:])) == (Kind.NO, True)
+        for body in (b"", b"[", first + b" " * MESSAGE_BYTES):
+            assert (await post(stage, body))[0] == 400
+
+
+async def test_message_after_a_small_one_does_not_wait_for_a_delayed_acknowledgement():
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    connections = GatewayConnections()
+    async with listener, await open_stream_to_socket_listener(listener) as tor, await listener.accept() as accepted:
+        with connections.track(accepted) as connection:
+            connections.authenticate(connection, KEYS[0].public)
+            for _ in range(20):  # after a few replies, Linux starts to delay its acknowledgements
+                await tor.send_all(b"key")
+                await connection.receive_some()
+                assert fcntl.ioctl(tor.socket.fileno(), termios.TIOCOUTQ, bytes(4)) == bytes(4)
+                await connection.send_all(b"frame")
+                await tor.receive_some()
 
 
 def test_guest_cannot_choose_another_value_after_seeing_the_nonce():

@@ -90,7 +90,7 @@ export class LinkRoute implements Route {
       this.signOut = () => void fetch(`http://${this.base}/`, { method: "DELETE" }).catch(() => {})
     }
     this.address = utf8(link.host)
-    on("opened", () => this.greet())
+    on("opened", () => sendJson(Kind.link, this.greet()))
     on("closed", () => {
       this.closedAt = performance.now()
       this.proven = null
@@ -119,6 +119,12 @@ export class LinkRoute implements Route {
 
   accepts(kind: string): boolean {
     return kind === Kind.no || (this.proven ? kind !== Kind.link : kind === Kind.link)
+  }
+
+  async greetAhead(): Promise<Bytes> {
+    const response = await fetch(`http://${this.base}/desk`, { method: "POST", body: JSON.stringify(this.greet()) })
+    if (!response.ok) throw new Error(`the desktop has answered with status ${response.status}`)
+    return new Uint8Array(await response.arrayBuffer())
   }
 
   setName(name: string): void {
@@ -153,10 +159,11 @@ export class LinkRoute implements Route {
     if (!visit.isOver) this.silence.restart(opensDialog || this.isPaused)
   }
 
-  private greet(): void {
+  /** Return the handshake's first message, and start to wait for its answer. */
+  private greet(): object {
     this.noteActivity()
     const { key, reveal } = this.identity
-    sendJson(Kind.link, { secret: hex(this.link.secret), key: hex(key), commitment: hex(hash([reveal])), node: false })
+    return { secret: hex(this.link.secret), key: hex(key), commitment: hex(hash([reveal])), node: false }
   }
 
   private answer(challenge: Challenge): void {
@@ -173,7 +180,7 @@ export class LinkRoute implements Route {
     const code = identity.verificationCode(of, nonce)
     if (!link.device) update({ code }) // nobody is at an unattended machine to compare it
     const signature = identity.sign("link-guest", of.network, join(address, of.session, question))
-    sendJson(Kind.link, { signature: hex(signature), reveal: hex(identity.reveal) })
+    sendJson(Kind.link, { challenge: challenge.challenge, signature: hex(signature), reveal: hex(identity.reveal) })
     send(Kind.hello, link.secret)
     this.filesUrl = `http://${this.base}/files/${encodeURIComponent(challenge.files)}/`
     this.proven = { of, receipts: new Receipts(identity, of) }

@@ -5,8 +5,8 @@ import { onJson } from "../visit/connection.ts"
 import { Kind, type Monitor } from "../visit/protocol.ts"
 
 const ZOOM_MAX = 6
-/** Enlarging by less than this would only blur the text. */
-const SHARP_SCALE = 1.03
+/** Enlarging by less than this would only blur the text. Without a GPU, scaling also takes 30 ms per frame. */
+const SHARP_SCALE = 1.15
 const TOLERANCE_PX = 2
 
 export type Point = [x: number, y: number]

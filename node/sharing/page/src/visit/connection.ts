@@ -20,6 +20,8 @@ export interface Route {
   readonly isLocal: boolean
   /** Return whether a message may be handled at this stage of the connection. */
   accepts(kind: string): boolean
+  /** Send the first message as a request, and return the reply. The page's own connection is open already. */
+  greetAhead?(): Promise<Bytes>
   /** Tell the guest about a failed connection, and return the milliseconds until the next attempt. */
   retry(failure: Failure): number
   /** Find out whether another WebSocket is worth opening, after several have failed. */
@@ -41,6 +43,8 @@ export interface Failure {
 const handlers = new Map<string, ((content: Bytes) => void)[]>()
 let route: Route
 let bundle: Bundle | null = null
+/** The messages for a WebSocket that is still opening, if the handshake has begun without it. */
+let unsent: Bytes[] | null = null
 let attempts = 0
 let failingSince = 0
 let hasResponded = false
@@ -61,7 +65,9 @@ export function onJson<Content>(kind: Kind, handler: (content: Content) => void)
 
 /** Send a message, or drop it if there is no connection. */
 export function send(kind: Kind, content: Bytes | string): void {
-  bundle?.send(join(utf8(kind), typeof content === "string" ? utf8(content) : content))
+  const message = join(utf8(kind), typeof content === "string" ? utf8(content) : content)
+  if (unsent) unsent.push(message)
+  else bundle?.send(message)
 }
 
 export function sendJson(kind: Kind, content: unknown): void {
@@ -94,15 +100,32 @@ export function connect(): void {
   setVisible("here", false)
   hasExpired = false
   update({ isOver: false })
-  bundle = new Bundle(openSocket(), { onOpened: () => emit("opened"), onMessage: dispatch, onClosed })
+  const early = takeEarlySocket()
+  bundle = new Bundle(early ?? new WebSocket(route.socketUrl), { onOpened, onMessage: dispatch, onClosed })
+  if (early?.readyState === WebSocket.CONNECTING && route.greetAhead) void awaitReply(bundle, route.greetAhead())
 }
 
-/** Return the WebSocket that link/early.ts has opened, once and if it is still usable, or else a new one. */
-function openSocket(): WebSocket {
+/** Return the WebSocket that link/early.ts has opened, once and if it is still usable. */
+function takeEarlySocket(): WebSocket | undefined {
   const holder = globalThis as { earlySocket?: WebSocket }
   const early = holder.earlySocket
   delete holder.earlySocket
-  return early?.url === route.socketUrl && early.readyState <= WebSocket.OPEN ? early : new WebSocket(route.socketUrl)
+  return early?.url === route.socketUrl && early.readyState <= WebSocket.OPEN ? early : undefined
+}
+
+async function awaitReply(opening: Bundle, reply: Promise<Bytes>): Promise<void> {
+  unsent = []
+  const message = await reply.catch(() => null)
+  if (bundle !== opening) return
+  if (message) dispatch(message)
+  else closeConnection() // the next WebSocket carries the whole handshake
+}
+
+function onOpened(): void {
+  const messages = unsent
+  unsent = null
+  if (!messages) emit("opened")
+  for (const message of messages ?? []) bundle?.send(message)
 }
 
 function dispatch(message: Bytes): void {
@@ -116,7 +139,7 @@ function dispatch(message: Bytes): void {
 }
 
 function onClosed(code: number, reason: string): void {
-  bundle = null
+  bundle = unsent = null
   update({ isAdmitted: false, isWaiting: false, suspended: "", isGap: false })
   emit("closed")
   if (visit.isOver) return
