@@ -214,7 +214,7 @@ def make_homes(folder: Path, torrc: str) -> None:
         "import pathlib, sys; from tests.system.homes import Homes;"
         "Homes(pathlib.Path(sys.argv[1]), sys.argv[2]).make([0, 1], *sys.argv[3:])"
     )
-    timing = [f"{name}={value}" for name, value in asdict(TIMINGS[Mode.MAINNET]).items()]
+    timing = [f"{name}={value}" for name, value in asdict(TIMINGS[Mode.MAINNET]).items() if value is not None]
     subprocess.run([sys.executable, "-P", "-c", script, str(folder), torrc, *timing], check=True, capture_output=True)
 
 
