@@ -16,7 +16,8 @@ from node import value_parsers
 from node.exits import UnavailableError, UsageError, explain_os_errors, reason
 from node.home import mounts, ownership
 from node.home.layout import Journals, RecordPaths, SearchDirectory
-from node.home.settings import Config, set_values, template, validate
+from node.home.settings import Config, validate
+from node.home.settings_text import set_values, template
 from node.runtime import portability
 from pipeline import durable
 from pipeline.clock import wall_ms

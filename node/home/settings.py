@@ -6,7 +6,6 @@ reference are derived from that declaration.
 
 import json
 import re
-import textwrap
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
@@ -23,7 +22,6 @@ INITIAL_SETTINGS: Final = {"web_listen": "127.0.0.1:8080"}
 _CHAIN_KEPT: Final = "2 years"
 """The chain history that a node keeps by default unless it is a bootstrap node: about 6 GB."""
 _DAYS: Final = {"d": 1, "w": 7, "y": 366}
-_TEMPLATE_COLUMNS: Final = 100
 _Value = TypeVar("_Value", bool, int, str)
 
 
@@ -585,13 +583,6 @@ READ_AT_EACH_USE: Final = frozenset(
     - {"backup_chain"}
 )
 """The settings that take effect without a restart. The daemon reads all others when it starts."""
-_LATER_SECTIONS: Final = frozenset({"search"})
-"""The sections that an earlier release refuses even if they are empty. The template comments out their headers."""
-_UNCOMMENT_HEADER: Final = "## To change a setting of this section, also remove the # in the next line."
-_HEADER: Final = r"(?m)^[ \t]*\[[ \t]*{}[ \t]*\][ \t\r]*(?:#.*)?$"
-_STRING: Final = r"""(?s:'{3}.*?'{3}|"{3}.*?"{3})|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
-_VALUE: Final = rf"""(?:{_STRING})(?![^\s#])|\[(?:{_STRING}|#.*|[^]"'#])*+\]|[^#\r\n]*[^#\s]"""
-"""A string, an array, or unquoted text up to a comment."""
 
 
 def needing_restart(running: Config, saved: Config) -> list[str]:
@@ -611,48 +602,6 @@ def check_onion_services(config: Config) -> None:
             "web.reader publishes the web UI as an onion service, which requires the tor control port: "
             'set web.listen, and a tor.mode other than "external"'
         )
-
-
-def template() -> str:
-    """Return a config.toml in which every setting is described and commented out at its default."""
-    lines = ["## Settings of this Lucid node. All are optional; the lines that start with one # show the defaults."]
-    for section, keys in SECTIONS.items():
-        header = f"[{section}]"
-        lines += ["", *([_UNCOMMENT_HEADER, f"# {header}"] if section in _LATER_SECTIONS else [header])]
-        for spec in (SETTINGS[key] for key in keys.values()):
-            text = spec.description if spec.accepts is None else f"{spec.description} Values: {spec.accepted}."
-            wrapped = textwrap.wrap(text, _TEMPLATE_COLUMNS, break_long_words=False, break_on_hyphens=False)
-            lines += ["", *(f"## {line}" for line in wrapped), f"# {spec.name} = {json.dumps(spec.default)}"]
-    return "\n".join(lines) + "\n"
-
-
-def set_values(chosen: Mapping[str, int | str], text: str) -> str:
-    """Return the text of a settings file with values set, given by their field names in `Config`.
-
-    A setting replaces its existing line, even a commented one; otherwise it is added at the top of its section.
-    """
-    for key, value in chosen.items():
-        section = SETTINGS[key].section
-        name = SETTINGS[key].name
-        line = f"{name} = {json.dumps(value, ensure_ascii=False)}"
-        if not re.search(_HEADER.format(section), text):
-            text = text.replace(f"{_UNCOMMENT_HEADER}\n# [{section}]", f"[{section}]")
-        if (begins := re.search(_HEADER.format(section), text)) is None:
-            text = f"{text.rstrip()}\n\n[{section}]\n{line}\n"
-            continue
-        before = text[: begins.end()]
-        rest = text[begins.end() :]
-        ends = re.search(_HEADER.format(r"\w+"), rest)
-        inside, after = (rest, "") if ends is None else (rest[: ends.start()], rest[ends.start() :])
-        assignment = rf"({name}[ \t]*=[ \t]*(?:{_VALUE}))"
-        if active := re.search(rf"(?m)^[ \t]*{assignment}", inside):
-            inside = inside[: active.start(1)] + line + inside[active.end() :]
-        elif commented := re.search(rf"(?m)^# {assignment}", inside):
-            inside = inside[: commented.start()] + line + inside[commented.end() :]
-        else:
-            inside = f"\n{line}{inside}"
-        text = before + inside + after
-    return text
 
 
 def _advice_for_unknown(section: str, name: str) -> str:

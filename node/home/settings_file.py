@@ -13,7 +13,8 @@ from typing import Any, Final
 from node import value_parsers
 from node.exits import CommandError, UnavailableError, UsageError, explain_os_errors, reason
 from node.home.data_directory import Home
-from node.home.settings import SETTINGS, Config, check_onion_services, set_values, template, validate
+from node.home.settings import SETTINGS, Config, check_onion_services, validate
+from node.home.settings_text import set_values, template
 from pipeline import durable
 
 _WRITING: Final = threading.Lock()

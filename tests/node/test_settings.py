@@ -6,7 +6,8 @@ import pytest
 
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.home.settings import SETTINGS, Config, set_values, template
+from node.home.settings import SETTINGS, Config
+from node.home.settings_text import set_values, template
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\
