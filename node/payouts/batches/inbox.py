@@ -88,12 +88,18 @@ def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
             yield path, read_batch(path.read_bytes())
 
 
-def open_batches(folder: Path, now: Millis) -> list[WaitingBatch]:
-    """Return the newest batch of each period, newest first, unless it has expired or been paid."""
+def newest_batches(folder: Path) -> list[WaitingBatch]:
+    """Return the newest batch of each period, newest first."""
     newest = dict[int, WaitingBatch]()
     for waiting in list_batches(folder):
         newest.setdefault(waiting.file.batch.month, waiting)
-    return [one for one in newest.values() if one.file.batch.expires > now and not one.path.with_suffix(PAID).exists()]
+    return [*newest.values()]
+
+
+def open_batches(folder: Path, now: Millis) -> list[WaitingBatch]:
+    """Return those of the newest batches that have neither expired nor been paid."""
+    unexpired = (one for one in newest_batches(folder) if one.file.batch.expires > now)
+    return [one for one in unexpired if not one.path.with_suffix(PAID).exists()]
 
 
 def next_batch(folder: Path, step: BatchStep | None, now: Millis) -> WaitingBatch | None:

@@ -21,7 +21,7 @@ from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import ledger_spans
 from node.payouts.batches.batch import NEEDED, BatchFile, is_ready, net
 from node.payouts.batches.batch_files import find_rivals
-from node.payouts.batches.inbox import batch_id, list_batches
+from node.payouts.batches.inbox import batch_id, list_batches, newest_batches
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.calls import (
     ATTEST_BATCH,
@@ -86,13 +86,10 @@ def payouts(home: Home) -> dict[str, Any]:
         return values | {"unknown": str(error)}
     with suppress(CommandError):  # no payout period is closed yet
         values["last"] = ask(home.path, PAYROLL)["last"]
-    newest = dict[int, BatchFile]()
-    for waiting in list_batches(home.inbox):
-        newest.setdefault(waiting.file.batch.month, waiting.file)
     problems = read_problems(home.payrolls)
     values["batches"] = [
-        _describe_batch(home, file, values["duties"]) | {"problem": problems.get(period, "")}
-        for period, file in newest.items()
+        _describe_batch(home, file, values["duties"]) | {"problem": problems.get(file.batch.month, "")}
+        for _, file, _ in newest_batches(home.inbox)
     ]
     return values
 
