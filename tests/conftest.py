@@ -21,6 +21,9 @@ from tests.features import COSTLY_FILES, is_feature_test
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import LONG, MARKERS, QUICK, TIERS, is_traced
 
+GC_THRESHOLDS = (50_000, 10, 10)
+"""With the default of 700 allocations, simulated networks and chains spend a twelfth of their time collecting."""
+
 # Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
 # imported after this line.
 nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
@@ -59,6 +62,7 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.collect()
         gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
 
 
