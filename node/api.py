@@ -9,6 +9,7 @@ from node.sessions.recording.request import RecordRequest
 from node.sharing.host.observer import IssuedInvitation, ShareResult
 from node.sharing.host.request import ShareRequest
 from node.sharing.host.share import share
+from node.sharing.policies.policy_file import read_policy
 from node.wallet.new_home import create_home, unlock_home
 from pipeline.proofs.rights import Right
 
@@ -26,6 +27,7 @@ __all__ = [
     "VerifyResult",
     "create_home",
     "export",
+    "read_policy",
     "record",
     "share",
     "unlock_home",

@@ -6,6 +6,12 @@ from node.exits import UsageError
 from node.value_parsers import InvalidValueError
 
 
+def check_type(name: str, value: object, kind: type) -> None:
+    """Raise UsageError unless an argument or a field has this type. A whole number counts as a float."""
+    if not isinstance(value, (int, float) if kind is float else kind):
+        raise UsageError(f"{name} must be of type {kind.__name__}, not {type(value).__name__}")
+
+
 def check_field(name: str, value: object, kind: type, parse: Callable[[str], object], separator: str = "") -> None:
     """Raise UsageError unless the value is None, or has this type and passes the parser of the matching option.
 
@@ -13,8 +19,7 @@ def check_field(name: str, value: object, kind: type, parse: Callable[[str], obj
     """
     if value is None:
         return
-    if not isinstance(value, (int, float) if kind is float else kind):
-        raise UsageError(f"{name} must be of type {kind.__name__}, not {type(value).__name__}")
+    check_type(name, value, kind)
     try:
         parse(separator.join(map(str, value)) if isinstance(value, tuple) else str(value))
     except InvalidValueError as error:

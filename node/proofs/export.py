@@ -13,7 +13,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, prepare_bundle
 from node.proofs.progress import StageProgress, no_progress
-from node.request_fields import check_choices
+from node.request_fields import check_choices, check_type
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
 from node.sessions.local_fallback import NodeCaller
@@ -92,6 +92,8 @@ def export(
 
     Only a playable bundle and remarks need the node's `secrets`. Without them, the vault is unlocked as usual.
     """
+    check_type("home", home, Home)
+    check_type("request", request, ExportRequest)
     _check_request(request)
     prepared = prepare_bundle(
         home,

@@ -17,7 +17,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.proofs.progress import StageProgress, no_progress
-from node.request_fields import check_choices, check_field
+from node.request_fields import check_choices, check_field, check_type
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.voter_list import load_trusted_voters
@@ -104,6 +104,20 @@ class VerifyResult:
         """Whether it is valid and meets every requirement, so that `lucid-node verify` exits with 0."""
         return self.checks.is_good and self.is_as_seen
 
+    def __bool__(self) -> bool:
+        """Return `ok`, so that `if verify(…):` does not accept a damaged bundle."""
+        return self.ok
+
+    @property
+    def unmet(self) -> str | None:
+        """The first of the request's requirements that is not met, if any."""
+        return None if self.checks.is_met else self.checks.required
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether the request names a signer, and that is who signed."""
+        return self.checks.is_trusted
+
     @property
     def faults(self) -> tuple[Fault, ...]:
         """The reasons why it is not valid."""
@@ -158,9 +172,11 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
 
     Damage is reported in the result. Raises CommandError if an input cannot be read or trusted.
     """
+    check_type("request", request, VerifyRequest)
     check_field("signer", request.signer, str, expected_signer)
     check_choices("require", request.require, get_args(Requirement))
     home = home or data_directory.home(None)
+    check_type("home", home, Home)
     # Report a bad network or checkpoint file even if there are no anchors to check with it.
     network = load(Path(request.network))[1] if request.network else None
     if request.checkpoint:

@@ -8,12 +8,14 @@ from node.admin_log.unlocked import offer_identity
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.settings import INITIAL_SETTINGS
+from node.request_fields import check_type
 from node.wallet.passphrases import long_enough, vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
 
 
 def create_home(home: Home, passphrase: bytes | str | None) -> Secrets:
     """Create a data directory with new keys, and return them. None leaves them unencrypted. Raises CommandError."""
+    check_type("home", home, Home)
     phrase = None if passphrase is None else long_enough(_as_bytes(passphrase))
     with creating_home(home, secrets := Secrets.generate(), phrase, {}):
         return secrets
@@ -21,6 +23,7 @@ def create_home(home: Home, passphrase: bytes | str | None) -> Secrets:
 
 def unlock_home(home: Home, passphrase: bytes | str | None) -> Secrets:
     """Return the keys of a data directory, without ever prompting. Raises CommandError."""
+    check_type("home", home, Home)
     home.check()
     secrets = open_vault(vault_bytes(home), None if passphrase is None else _as_bytes(passphrase))
     offer_identity(home.admin_log, secrets.identity)

@@ -54,6 +54,41 @@ def test_invalid_verification_request_is_an_error_and_not_a_verdict(home, fields
         api.verify(api.VerifyRequest("proof.tar", **fields), home)
 
 
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (lambda home, keys: api.create_home("archive", None), "home must be of type Home, not str"),
+        (lambda home, keys: api.unlock_home(home.path, None), "home must be of type Home"),
+        (lambda home, keys: api.export("archive", api.ExportRequest("abcd", "a.tar")), "home must be"),
+        (lambda home, keys: api.export(home, "abcd"), "request must be of type ExportRequest"),
+        (lambda home, keys: api.verify("a.tar"), "request must be of type VerifyRequest"),
+        (lambda home, keys: api.verify(api.VerifyRequest("a.tar"), "archive"), "home must be"),
+        (lambda home, keys: trio.run(api.record, home, "a passphrase", api.RecordRequest()), "secrets must be"),
+        (lambda home, keys: trio.run(api.share, home, keys, api.RecordRequest()), "of type ShareRequest"),
+        (lambda home, keys: trio.run(api.share, home, keys, api.ShareRequest(policy="a.policy")), "of type Policy"),
+    ],
+)
+def test_argument_of_the_wrong_type_is_named(home, call, message):
+    with pytest.raises(UsageError, match=message):
+        call(home, api.create_home(home, None))
+
+
+def test_result_is_true_only_if_it_is_ok_and_names_what_is_unmet(home, tmp_path):
+    (notes := tmp_path / "notes.txt").write_text("notes")
+    recorded = trio.run(api.record, home, api.create_home(home, None), api.RecordRequest(input=notes))
+    api.export(home, api.ExportRequest(recorded.session, bundle := tmp_path / "a.tar", with_chunks=True))
+
+    def outcome(**fields):
+        result = api.verify(api.VerifyRequest(bundle, **fields), home)
+        return bool(result), result.unmet, result.is_trusted
+
+    assert outcome(signer=recorded.signer.hex(), require=("signer", "chunks")) == (True, None, True)
+    assert outcome(signer="ab" * 32, require=("chunks", "signer")) == (False, "signer", False)
+    assert outcome(signer="ab" * 32) == (True, None, False)
+    bundle.write_bytes(bundle.read_bytes()[:1500])
+    assert outcome()[0] is False
+
+
 def test_misspelt_kind_of_page_is_refused(home):
     with pytest.raises(UsageError, match="not one of beside, embedded"):
         api.export(home, api.ExportRequest("abcd", "proof.tar", page="embeded"))

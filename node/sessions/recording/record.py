@@ -15,6 +15,7 @@ import trio
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
+from node.request_fields import check_type
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
 from node.sessions.recording.disk_space import check_space, watch_space
@@ -76,6 +77,9 @@ async def record(
     hosting: Hosting | None = None,
 ) -> RecordResult:
     """Record a session until its duration is over, its input ends or `stop` is set. Raises CommandError, OSError."""
+    check_type("home", home, Home)
+    check_type("secrets", secrets, Secrets)
+    check_type("request", request, RecordRequest)
     request.check()
     home.check()
     require_own_keys(home, secrets)

@@ -8,7 +8,7 @@ from node import value_parsers
 from node.control.client import answers, start_hint
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
-from node.request_fields import check_choices, check_field
+from node.request_fields import check_choices, check_field, check_type
 from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
 from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.policy import Policy
@@ -44,6 +44,7 @@ class ShareRequest:
     admit: str = "auto"
     """With "ask", each guest waits until the owner admits them. With "auto", agreeing to the recording is enough."""
     policy: Policy | None = None
+    """The result of `read_policy`."""
     files: Path | None = None
     """The directory for uploads and downloads. The default is a new one in the downloads directory."""
     invitation_lasts: float = INVITATION_S
@@ -74,6 +75,7 @@ class ShareRequest:
         This needs no keys, so a command can call it before it asks for the passphrase.
         """
         config, policy = home.config(), self.policy or UNRESTRICTED
+        check_type("policy", policy, Policy)
         self._check_values()
         self._check_source(policy)
         self._check_rights(policy)

@@ -12,6 +12,7 @@ from node.command_tor import open_command_tor
 from node.control.client import answers
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.request_fields import check_type
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
 from node.sessions.recording.recorder import Recorder
@@ -48,6 +49,9 @@ async def share(
     """
     if iscoroutinefunction(on_invitation):
         raise UsageError("on_invitation is called without await: pass an ordinary function")
+    check_type("home", home, Home)
+    check_type("secrets", secrets, Secrets)
+    check_type("request", request, ShareRequest)
     request = await trio.to_thread.run_sync(request.resolve, home)
     home.check()
     require_own_keys(home, secrets)
