@@ -1,4 +1,4 @@
-"""Several circuits with a real browser, and with `connect` and a real tor."""
+"""Several circuits with a real browser and a real tor: by link, with `connect`, and for unattended access."""
 
 import json
 from functools import partial
@@ -8,15 +8,21 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.home.data_directory import Home
+from node.sessions.recording.pause_control import screen_recorders
 from node.tor.control import open_control
 from pipeline.sources.desktop import virtual_display
+from tests.bench.browser_guest import tor_browser
 from tests.bench.distant_guests import THIS, make_home, running, sharing
 from tests.system.homes import typed
 from tests.system.slow_link import slow_link
-from tests.system.test_link import folder, watch
+from tests.system.test_access import published
+from tests.system.test_desk import program
+from tests.system.test_link import folder, unused_home, watch
 from tests.system.test_link_viewer import BLUE, RED, STANDARD, visiting
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
+from tests.windowed import Window
 
 __all__ = ["folder"]
 
@@ -83,3 +89,23 @@ async def test_connect_survives_a_closed_circuit_within_one_connection(folder, p
             for _ in range(2):
                 assert json.loads(await watch(page, b"R"))["since"] == since
     assert (await typed(folder / "owner", "verify", "last"))["valid"]
+
+
+async def test_device_in_a_browser_moves_to_temporary_addresses_within_one_visit(folder, private_tor):
+    owner = unused_home(folder / "owner", private_tor)
+    await typed(owner, "init", "--insecure-plaintext-keys")
+    await typed(owner, "access", "on", "--no-service")
+    added = await typed(owner, "access", "add", "laptop", "--no-sandbox")
+    async with program(owner, "access", "serve"), tor_browser(folder / "browser", private_tor.socks[0]) as browser:
+        window = Window(browser.page, browser.display)
+        await published(owner)
+        await window.page.show(added["link"])
+        await window.page.press("#factor")
+        await window.page.type(added["password"])
+        await window.page.press("#sign-in-submit")
+        await window.until("lucid.circuits.length > 1 && !lucid.circuits.some(url => url.includes(location.host))")
+        shown = await window.page.run("return lucid.frames.shown")
+        await window.until(f"lucid.frames.shown > {shown + 4}")
+        await window.page.press("#disconnect")
+        await awaited("sealed visit", lambda: not screen_recorders(Home(owner).journals))
+    assert [row["complete"] for row in (await typed(owner, "sessions"))["sessions"]] == [True]
