@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import parser
+from node.cli import main, parser
 from node.exits import UsageError
+from tests.node.sharing.test_gateway import LINK
 from tests.node.test_cli import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
@@ -38,3 +39,11 @@ def test_empty_repeated_or_invalid_value_is_rejected(words: list[str]) -> None:
 def test_a_guest_has_no_name_unless_one_is_given() -> None:
     assert parser().parse_args(["connect"]).name is None
     assert parser().parse_args(["connect", "--name", "é" * 40]).name == "é" * 40
+
+
+def test_connect_reports_a_mistake_in_prepared_settings_before_it_creates_keys(tmp_path, capsys):
+    (home := tmp_path / "home").mkdir(mode=0o700)
+    (home / "config.toml").write_text("[tor]\nseveral_circuits = flase\n")
+    (passphrase := tmp_path / "passphrase").write_text("a long passphrase")
+    assert main(["--home", str(home), "connect", LINK.text(), "--passphrase-file", str(passphrase)]) == 2
+    assert ("several_circuits" in capsys.readouterr().err, (home / "vault").exists()) == (True, False)

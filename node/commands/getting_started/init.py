@@ -64,6 +64,7 @@ def open_or_create(home: Home, passphrase_file: str | None, console: Console) ->
         home.check()
         return unlock(home, passphrase_file), False
     home.check_free()
+    home.config()  # report a mistake in prepared settings before anything is asked or created
     console.say(f"Creating {home.path} for your keys and recordings. Choose a passphrase that protects them.")
     return create_home(home, new_passphrase(passphrase_file, "the key vault")), True
 
