@@ -162,7 +162,8 @@ async def _share(root: Path, owner: Path, guest: Guest, console: Console) -> Non
         terminal += ["-e", "nano", "--ignorercfiles", "+3", str(root / LETTER)]
         async with child(terminal), trio.open_nursery() as nursery:
             admit = "ask" if console.is_interactive else "auto"  # `share` cannot tell, because it prints to a pipe
-            command = _command_line(owner, "share", "--display", screen, "--admit", admit)
+            (transfers := root / "transfers").mkdir(exist_ok=True)
+            command = _command_line(owner, "share", "--display", screen, "--admit", admit, "--files", str(transfers))
             sharing = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)
             nursery.start_soon(_end, sharing, nursery.cancel_scope)
             link = ""
