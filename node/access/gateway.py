@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 import trio
-from trio_websocket import ConnectionClosed, HandshakeError, wrap_server_stream
+from trio_websocket import ConnectionClosed, HandshakeError
 
 from consensus.ids import NodeId
 from node.access.visits import DeviceSession, Visits
@@ -21,6 +21,7 @@ from node.log import EventLog
 from node.net.http import HttpConnection, HttpRequest, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
+from node.net.websockets import wrap_server_stream
 from node.sharing.links.gateway_connections import GatewayConnection, GatewayConnections
 from node.sharing.links.link import ACCESS_PATH
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX, VISIT_PATH, SignIn, read_request

@@ -6,6 +6,7 @@ import math
 import os
 import re
 import socket
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -99,3 +100,14 @@ async def _connect(endpoint: Endpoint) -> trio.SocketStream:
         connection.close()
         raise
     return trio.SocketStream(connection)
+
+
+def acknowledge_now(stream: trio.abc.Stream) -> None:
+    """Acknowledge what a TCP stream has received. The setting does not last, so call this after every read.
+
+    tor leaves Nagle's algorithm on, so it holds a small message back until its previous one is acknowledged, which
+    Linux delays by up to 40 ms. Source: tcp(7), TCP_QUICKACK.
+    """
+    if isinstance(stream, trio.SocketStream) and stream.socket.family != trio.socket.AF_UNIX:
+        with suppress(OSError):  # another task has closed it
+            stream.setsockopt(trio.socket.IPPROTO_TCP, trio.socket.TCP_QUICKACK, True)

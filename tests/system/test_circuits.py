@@ -52,6 +52,7 @@ async def test_browser_survives_a_frozen_circuit_within_one_connection(tmp_path)
             (await awaited("spare", lambda: link.desktop_circuits()[1:] and link.desktop_circuits()))[
                 0
             ].is_frozen = True
+            await window.until("/best of [2-5] circuits/.test($('quality').textContent)")
             await guest.types("frozen")
             await guest.sees(BLUE)
             guest.stage.desk.say("still here")

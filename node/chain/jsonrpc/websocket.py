@@ -13,11 +13,12 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 import trio
-from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_server_stream
+from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.chain.follower import Chain
 from node.chain.jsonrpc.views import RpcError, data
 from node.net.http import PrefixedStream
+from node.net.websockets import wrap_server_stream
 
 SUBSCRIPTIONS_MAX: Final = 128
 """The limit per connection."""

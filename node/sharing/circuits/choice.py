@@ -66,7 +66,7 @@ class CircuitChoice(Generic[Key]):
         self.number = 1
         """Counts the choices, so that the owner can ignore one that a stalled circuit delivers late."""
         self._records = {first: _Record(now)}
-        self._pinged_at = self._dialled_at = -inf
+        self._pinged_at = self._dialled_at = self._all_silent_at = -inf
         self._doubted_at = inf
         self._heard_at = now
         self._dials = self._dialling = self._failures = 0
@@ -158,13 +158,17 @@ class CircuitChoice(Generic[Key]):
 
     def _losers(self, now: int) -> list[Key]:
         newest = max((record.answered for record in self._records.values() if record.samples), default=0)
-        losers = [one for one, record in self._records.items() if newest - record.answered > DEAD_MS]
+        is_all_silent = now - self._heard_at >= SHARED_STALL_MS
+        if is_all_silent:  # the first circuit to recover from this must not condemn the others
+            self._all_silent_at = now
+        losers = [
+            one for one, record in self._records.items() if newest - max(record.answered, self._all_silent_at) > DEAD_MS
+        ]
         ranked = self._measured()
         if self._is_first_unwanted():
             ranked = [one for one in ranked if one != self._first]
             losers.append(self._first)
         losers += ranked[KEPT - (self._dials < CANDIDATES) :]
-        is_all_silent = now - self._heard_at >= SHARED_STALL_MS
         if is_all_silent and not self._was_all_silent and now - self._dialled_at >= REPLACE_MS:
             losers += [one for one in ranked if one != self.chosen][KEPT - 2 :]  # its successor may take other relays
         self._was_all_silent = is_all_silent

@@ -161,7 +161,7 @@ async def _enter(entrance: Entrance, bundle: OwnerBundle, first: Circuit, hello:
     secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
     listed = desktop.redeem(secret, node)
     guest = _guest_factory(entrance, hello)(node, desktop.now(), bundle.send_all, watches=listed.watches)
-    guest.link = listed.link
+    guest.link, guest.circuits = listed.link, bundle.circuits
     if desktop.grants.is_paused and not guest.gets_frames:
         await _send(stream, SharingMessageKind.RIGHTS, desktop.rights_of(guest))
         return None

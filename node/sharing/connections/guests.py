@@ -3,7 +3,7 @@
 import json
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -79,6 +79,8 @@ class Guest:
         """The number of frames that the guest has signed receipts for on this connection."""
         self.link: LinkGuest | None = None
         """Set if the guest came through a link."""
+        self.circuits: Sized = ()
+        """The open circuits of the connection."""
         self.deliveries: Deliveries | None = None
         """Signs what this guest is sent, if the desktop has the owner's key."""
         self.has_chat = self.has_pointed = self.takes_device_link = False
@@ -110,7 +112,8 @@ class Guest:
     def connection_summary(self) -> str:
         """A short description of the connection."""
         code = f"  code {self.link.code}" if self.link else ""
-        return f"{self.lag_ms} ms  signed for {self.signed} frames{code}"
+        circuits = f"  {len(self.circuits)} circuits" if len(self.circuits) > 1 else ""
+        return f"{self.lag_ms} ms{circuits}  signed for {self.signed} frames{code}"
 
     def to_json(self) -> GuestRow:
         """Describe the guest for the owner's web UI and API."""

@@ -7,13 +7,14 @@ from functools import partial
 from typing import Final, NoReturn, cast
 
 import trio
-from trio_websocket import HandshakeError, wrap_client_stream
+from trio_websocket import HandshakeError
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.command_tor import CommandTor
 from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
+from node.net.websockets import wrap_client_stream
 from node.sharing.calls import ConsentArguments
 from node.sharing.guest.silence import SILENCE_S, WatchedStream
 from node.sharing.guest.viewer import RightsMessage, Visit

@@ -10,8 +10,8 @@ from typing import Final
 import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection
 
+from node.net.endpoints import acknowledge_now
 from node.net.http import PrefixedStream
-from node.net.quick_acks import acknowledge_now
 
 SILENCE_S: Final = 60.0
 """How long a circuit may deliver no byte at all. The viewer has the same value, in link/silence.ts."""

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, NotRequired, Protocol, TypedDict
 
 import trio
-from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, wrap_server_stream
+from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError
 
 from consensus.encoding import MalformedError
 from consensus.ids import Network
@@ -26,6 +26,7 @@ from node.log import EventLog
 from node.net.http import HttpConnection, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
+from node.net.websockets import wrap_server_stream
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
 from node.sharing.circuits.messages import FEATURE

@@ -455,6 +455,7 @@ class SharedDesktop:
             **common,
             "allowed": [] if guest.watches else sorted(right for right in held if not self.refusal(guest.node, right)),
             **({"refused": refused} if refused else {}),
+            **({"circuits": len(guest.circuits)} if len(guest.circuits) > 1 else {}),
             "asked": [right for node, right in grants.asked if node == guest.node],
             "guests": len(self.guests),
             "missing": grants.suspension if grants.is_paused else grants.missing,

@@ -13,8 +13,8 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
+from node.net.endpoints import acknowledge_now
 from node.net.http import HttpConnection, HttpRequest, NoHttp
-from node.net.quick_acks import acknowledge_now
 from node.sharing.circuits.owner_bundle import CIRCUITS_MAX
 
 _CORS: Final = (

@@ -132,6 +132,16 @@ async def test_session_moves_to_the_best_of_eight_without_a_pause(autojump_clock
     connection.assert_nothing_is_lost_or_repeated()
 
 
+async def test_circuits_that_recover_one_after_another_from_a_long_shared_stall_are_kept(autojump_clock, nursery):
+    connection = await settled(nursery, [0.3] * 9)
+    kept = connection.open
+    for number, wire in enumerate(kept):
+        wire.freeze(12 + number)
+    await trio.sleep(30)
+    assert (connection.open, len(kept)) == (kept, KEPT)
+    connection.assert_nothing_is_lost_or_repeated()
+
+
 async def test_first_circuit_is_left_to_file_transfers_even_if_it_is_the_best(autojump_clock, nursery):
     connection = await settled(nursery, [0.2, *[0.3] * 8])
     assert not connection.wires[0].is_open

@@ -47,6 +47,7 @@ export class CircuitChoice<Key> {
   private open: Candidate<Key>[]
   private pingedAt = -Infinity
   private dialledAt = -Infinity
+  private allSilentAt = -Infinity
   private doubtedAt = Infinity
   private dials = 0
   private dialling = 0
@@ -152,14 +153,15 @@ export class CircuitChoice<Key> {
 
   private losers(now: number): Candidate<Key>[] {
     const newest = Math.max(0, ...this.open.filter(({ samples }) => samples.length).map(({ answered }) => answered))
-    const losers = this.open.filter(({ answered }) => newest - answered > DEAD_MS)
+    const isAllSilent = now - this.heardAt >= SHARED_STALL_MS
+    if (isAllSilent) this.allSilentAt = now
+    const losers = this.open.filter(({ answered }) => newest - Math.max(answered, this.allSilentAt) > DEAD_MS)
     let ranked = this.measured()
     if (this.isFirstUnwanted()) {
       ranked = ranked.filter((one) => one !== this.first)
       losers.push(this.first)
     }
     losers.push(...ranked.slice(this.dials < CANDIDATES ? KEPT - 1 : KEPT))
-    const isAllSilent = now - this.heardAt >= SHARED_STALL_MS
     if (isAllSilent && !this.wasAllSilent && now - this.dialledAt >= REPLACE_MS)
       losers.push(...ranked.filter((one) => one !== this.current).slice(KEPT - 2))
     this.wasAllSilent = isAllSilent

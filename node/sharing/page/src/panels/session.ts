@@ -15,6 +15,7 @@ const OUTDATED_MS = 15_000
 let roundTripMs = 0
 let measuredAt = 0
 let guestCount = 0
+let circuitCount = 1
 let sample = { since: performance.now(), frames: 0, bytes: 0 }
 
 function quality(): string {
@@ -28,7 +29,8 @@ function showQuality(): void {
   byId("session").dataset.quality = quality()
   byId("session").title = `Session details. Connection: ${quality()}`
   const ms = performance.now() - measuredAt < OUTDATED_MS ? roundTripMs : 0
-  setText("quality", quality() + (visit.isAdmitted && ms ? `, ${ms} ms round trip` : ""))
+  const circuits = circuitCount > 1 ? `, best of ${circuitCount} circuits` : ""
+  setText("quality", quality() + (visit.isAdmitted && ms ? `, ${ms} ms round trip${circuits}` : ""))
   setText("line", [...(guestCount > 1 ? [`${guestCount} guests`] : []), ...(ms ? [`${ms} ms`] : [])].join(" · "))
 }
 
@@ -39,10 +41,11 @@ function showRates(): void {
   showQuality()
 }
 
-function onRights({ guests, ms, since }: Rights): void {
+function onRights({ guests, ms, since, circuits }: Rights): void {
   roundTripMs = ms ?? 0
   measuredAt = performance.now()
   guestCount = guests
+  circuitCount = circuits ?? 1
   // Tor Browser's clock is UTC, so the zone is named.
   setText("since", new Date(since).toLocaleTimeString([], { timeZoneName: "short" }))
   showQuality()

@@ -64,6 +64,8 @@ export interface Rights {
   guests: number
   since: number
   ms?: number
+  /** The number of open circuits, if there are several. */
+  circuits?: number
   missing?: string
   suspended?: string
   paused?: boolean
