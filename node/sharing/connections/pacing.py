@@ -50,7 +50,6 @@ class _Waiting(NamedTuple):
 class _InFlight(NamedTuple):
     at: float
     size: int
-    is_tiles: bool
 
 
 class _Passage(NamedTuple):
@@ -70,8 +69,6 @@ class FramePacer:
         self._needs_key = self._needs_epoch = True
         self._sent_at = self._cleared_at = 0.0
         """When the last frame was sent, and when the last heavy frame was acknowledged."""
-        self._tiles_at = 0.0
-        """When the last frame of a burst of tiles was acknowledged."""
         self._key_bytes = 0
         self._best = 9.0
         self._mean = 0.0
@@ -113,8 +110,8 @@ class FramePacer:
         self._drop_late(now)
         if not self._waiting or self._is_blocked(now):
             return None
-        _, frame, is_tiles = self._waiting.popleft()
-        self._in_flight[frame.number] = _InFlight(now, len(frame.data), is_tiles)
+        frame = self._waiting.popleft().frame
+        self._in_flight[frame.number] = _InFlight(now, len(frame.data))
         self._sent_at = now
         needs_epoch = self._needs_epoch
         self._needs_epoch = False
@@ -132,8 +129,6 @@ class FramePacer:
             if sent.size >= SAMPLE_BYTES:
                 self._passages.append(_Passage(sent.size, took, now - self._acknowledged_at))
             self._acknowledged_at = now
-        if any(sent.is_tiles for earlier, sent in self._in_flight.items() if earlier <= number):
-            self._tiles_at = now
         self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}
 
     def wants_keyframe(self, now: float) -> bool:
@@ -163,18 +158,18 @@ class FramePacer:
 
     def _drop_late(self, now: float) -> None:
         age = now - self._waiting[0].at if self._waiting else 0
-        if age > RETRY_S or (age > LOST_S and not self._is_worth_waiting(now)):
+        is_given_up = max(age, now - self._sent_at) >= RETRY_S
+        if age > LOST_S and (is_given_up or not self._is_worth_waiting()):
             self._waiting.clear()
             self._needs_key = True
 
-    def _is_worth_waiting(self, now: float) -> bool:
-        """Return whether late frames wait for a keyframe or tiles that are getting through, and cost less than those.
+    def _is_worth_waiting(self) -> bool:
+        """Return whether the late frames cost less than the keyframe that would replace them.
 
-        Dropping them would never end: the next keyframe takes as long, and all tiles are sent again after it.
+        On a slow link that keyframe would make the next frames late too. Tiles do not count, because all of them are
+        sent again after a keyframe.
         """
-        is_heavy = any(sent.size > HEAVY_BYTES for sent in self._in_flight.values())
-        is_moving = now - max(self._cleared_at, self._tiles_at) <= LOST_S or (is_heavy and not self.is_behind(now))
-        return is_moving and sum(len(late.frame.data) for late in self._waiting if not late.is_tiles) < self._key_bytes
+        return sum(len(late.frame.data) for late in self._waiting if not late.is_tiles) < self._key_bytes
 
 
 def _is_mostly_tiles(frame: bytes) -> bool:

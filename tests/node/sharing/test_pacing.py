@@ -26,8 +26,8 @@ BUFFERED_BYTES = 500_000
 
 
 class Model:
-    def __init__(self, round_trip, frame_ticks):
-        self.round_trip, self.frame_ticks = round_trip, frame_ticks
+    def __init__(self, round_trip, frame_ticks, sizes=(0, 0)):
+        self.round_trip, self.frame_ticks, self.sizes = round_trip, frame_ticks, sizes
         self.tick, self.number, self.epoch, self.stalled_until = 0, 0, 0, 0.0
         self.captured, self.keyframes = {}, set()
         self.connect()
@@ -68,7 +68,9 @@ class Model:
             self.captured[self.number] = self.now, self.epoch
             if self.key_is_due:
                 self.keyframes.add(self.number)
-            self.pacer.offer(self.now, b"%d" % self.epoch, self.number, b"", is_key=self.key_is_due)
+            size = self.sizes[self.key_is_due]
+            data = boxes.frame(1, 0, bytes(size), key=self.key_is_due) if size else b""
+            self.pacer.offer(self.now, b"%d" % self.epoch, self.number, data, is_key=self.key_is_due)
             self.key_is_due = False
 
     def _arrived(self, queue):
@@ -124,8 +126,19 @@ def test_a_stall_causes_no_keyframe_until_it_ends():
     assert len(model.keyframes) == 2
 
 
-def test_unacknowledged_frames_do_not_stall_video_permanently():
-    model = Model(0.3, 2)
+@pytest.mark.parametrize(("frame_bytes", "keyframes"), [(200, 1), (3_000, 2)])
+def test_frames_that_waited_out_a_stall_are_sent_if_they_cost_less_than_a_keyframe(frame_bytes, keyframes):
+    model = Model(0.3, 5, (frame_bytes, 150_000))
+    model.run(4)
+    model.stalled_until = model.now + 10
+    model.run(11)
+    assert len(model.keyframes) == keyframes
+    assert model.captured[model.shown][0] > model.now - 0.5
+
+
+@pytest.mark.parametrize("sizes", [(0, 0), (200, 150_000)])
+def test_unacknowledged_frames_do_not_stall_video_permanently(sizes):
+    model = Model(0.3, 2, sizes)
     model.run(4)
     model.stalled_until = model.now + 3
     model.run(2.9)
