@@ -112,7 +112,8 @@ class _Layout:
 
     async def round(self, number: int) -> None:
         """Measure one new session of every product."""
-        await self.network.limit(self.tors.guest.address, plan.MBITS[number % len(plan.MBITS)])
+        for line in self.tors.guest_lines:
+            line.limit(plan.MBITS[number % len(plan.MBITS)])
         sessions, typists = dict[str, Session](), dict[str, _Typist]()
         async with AsyncExitStack() as stack:
             for name, start in self.products.items():

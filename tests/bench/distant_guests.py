@@ -8,9 +8,10 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
 import trio
@@ -23,6 +24,7 @@ from node.tor.supervisor import open_tor
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import PageGuest, TorBrowser, tor_browser
+from tests.bench.line import SharedLine, listening_at
 from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, Guest
 from tests.bench.session import working
@@ -40,6 +42,13 @@ class Tors:
     owner: TorNode
     guest: TorNode
     torrc: str
+    guest_lines: list[SharedLine] = field(default_factory=list)
+
+    async def guest_behind_line(self, stack: AsyncExitStack, socks: Path) -> TorNode:
+        """Return the guests' tor behind a link of its own, so that one product's traffic does not delay another's."""
+        self.guest_lines.append(SharedLine(partial(trio.open_unix_socket, self.guest.socks)))
+        await stack.enter_async_context(listening_at(socks, self.guest_lines[-1].serve))
+        return SimpleNamespace(control=self.guest.control, socks=socks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,10 +171,11 @@ async def lucid(
     display = await stack.enter_async_context(virtual_display(*SIZE))
     await stack.enter_async_context(working(display, "rest"))
     owner = await make_home(program, folder / "owner", tors.owner, tors.torrc)
+    guest = await tors.guest_behind_line(stack, folder / "socks")
     if in_browser:
-        browser = await stack.enter_async_context(tor_browser(folder / "browser", tors.guest.socks))
+        browser = await stack.enter_async_context(tor_browser(folder / "browser", guest.socks))
         return partial(_by_browser, owner, browser, display)
-    return partial(_by_connect, owner, await make_home(program, folder / "guest", tors.guest, tors.torrc), display)
+    return partial(_by_connect, owner, await make_home(program, folder / "guest", guest, tors.torrc), display)
 
 
 async def novnc(stack: AsyncExitStack, folder: Path, tors: Tors) -> Sessions:
@@ -175,5 +185,6 @@ async def novnc(stack: AsyncExitStack, folder: Path, tors: Tors) -> Sessions:
     await stack.enter_async_context(working(host.display, "rest"))
     async with await host.dial() as probe:
         port = probe.socket.getpeername()[1]
-    browser = await stack.enter_async_context(tor_browser(folder / "browser", tors.guest.socks))
+    guest = await tors.guest_behind_line(stack, folder / "socks")
+    browser = await stack.enter_async_context(tor_browser(folder / "browser", guest.socks))
     return partial(_by_novnc, tors, browser, port)

@@ -16,7 +16,7 @@ RELAYS: Final = 20
 SESSIONS: Final = 7
 """The sessions of each product on each layout."""
 MBITS: Final = (4, 1)
-"""The rates of the guests' link, which alternate between sessions."""
+"""The rates of each guest's link, which alternate between sessions."""
 SETTLING_S: Final = 120.0
 CALM_KEYS: Final = 20
 STALLED_KEYS: Final = 60

@@ -24,6 +24,7 @@ QUEUE: Final = 500_000
 PART: Final = 4096
 KERNEL: Final = 32_768
 """The size of the kernel's socket buffers, kept small because they add to the queue."""
+Handler = Callable[[trio.SocketStream], Awaitable[None]]
 
 
 class Jitter:
@@ -80,13 +81,32 @@ class Line:
                 await trio.sleep_until(due + Jitter.arrival(age) - age if self._jitters else due)
                 await sink.send_all(data)
 
-        free = 0.0
+        busy_until = self._busy_until()
         async with bare_nursery() as nursery, send:
             nursery.start_soon(deliver)
             while data := bytes(await source.receive_some(PART)):
                 self.down += len(data) * counts
-                free = max(free, trio.current_time()) + len(data) / self._rate
-                await send.send((free + self._delay, data))
+                busy_until[counts] = max(busy_until[counts], trio.current_time()) + len(data) / self._rate
+                await send.send((busy_until[counts] + self._delay, data))
+
+    def _busy_until(self) -> list[float]:
+        """Return the times until which a new connection's two directions are occupied."""
+        return [0.0, 0.0]
+
+
+class SharedLine(Line):
+    """A link without delay, whose connections share one rate."""
+
+    def __init__(self, dial: Callable[[], Awaitable[Any]]) -> None:
+        super().__init__(dial, 0, LOOPBACK_MBIT)
+        self._shared = [0.0, 0.0]
+
+    def limit(self, mbit: float) -> None:
+        """Set the rate."""
+        self._rate = mbit * 125_000
+
+    def _busy_until(self) -> list[float]:
+        return self._shared
 
 
 @asynccontextmanager
@@ -101,6 +121,18 @@ async def line(
         nursery.start_soon(trio.serve_listeners, one.serve, [listener])
         yield one
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def listening_at(path: Path, serve: Handler) -> AsyncIterator[None]:
+    """Serve a Unix socket during the block."""
+    with trio.socket.socket(trio.socket.AF_UNIX) as listener:
+        await listener.bind(str(path))
+        listener.listen(64)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
+            yield
+            nursery.cancel_scope.cancel()
 
 
 LOOPBACK_MBIT: Final = 1e4

@@ -14,7 +14,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -34,7 +34,7 @@ from tests.bench.browser_guest import TorBrowser, tor_browser
 from tests.bench.distant import measure_distant, print_distant
 from tests.bench.distant_guests import THIS, sharing
 from tests.bench.distant_plan import LAYOUTS, SESSIONS
-from tests.bench.line import LOOPBACK_MBIT, Line
+from tests.bench.line import LOOPBACK_MBIT, Handler, Line, listening_at
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, share_x_cookie
@@ -48,7 +48,6 @@ PARTS: Final = ("share", "access", "distant")
 PINGS: Final = 7
 ONE_CIRCUIT: Final = "Lucid, one circuit"
 Programs = dict[str, Sequence[str]]
-Handler = Callable[[trio.SocketStream], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,21 +68,9 @@ class Row:
 
 
 @asynccontextmanager
-async def _listening(path: Path, serve: Handler) -> AsyncIterator[None]:
-    """Serve a Unix socket during the block."""
-    with trio.socket.socket(trio.socket.AF_UNIX) as listener:
-        await listener.bind(str(path))
-        listener.listen(64)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
-            yield
-            nursery.cancel_scope.cancel()
-
-
-@asynccontextmanager
 async def _onion(tor: Tor, path: Path, serve: Handler) -> AsyncIterator[Onion]:
     """Serve a new onion service during the block, which starts once the service responds."""
-    async with _listening(path, serve):
+    async with listening_at(path, serve):
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: path}))
 
         async def responds() -> bool:
@@ -171,7 +158,7 @@ async def _distant_browser(
     folder.mkdir()
     socks = folder / "socks"
     slow = Line(partial(trio.open_unix_socket, client), added_ms, mbit)
-    async with _listening(socks, slow.serve), tor_browser(folder / "browser", socks) as browser:
+    async with listening_at(socks, slow.serve), tor_browser(folder / "browser", socks) as browser:
         async with _onion(host, folder / "echo", _echo) as echo:
             round_trip = await _round_trip_ms(socks, echo)
         yield browser, round_trip

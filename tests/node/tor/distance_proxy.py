@@ -3,10 +3,8 @@
 Every tor reaches the relays through this proxy, with its machine's address as the user name. The proxy connects from
 that address, which tor itself does not do on loopback, and delays each byte by the distance between the two machines.
 
-FD is a connected socket. The proxy writes its port to it, and then reads one command per line:
-
-    stall ADDRESS SECONDS       the machine receives and sends nothing for that long
-    limit ADDRESS MBIT          the rate of the machine's link, in each direction
+FD is a connected socket. The proxy writes its port to it, and then reads lines of the form `ADDRESS SECONDS`: that
+machine receives and sends nothing for that long.
 
 It is a process of its own, so that no other work delays it. A cell passes it seven times, so it uses asyncio's
 callbacks, which cost a fraction of trio's tasks.
@@ -31,7 +29,7 @@ REGIONS: Final = {2: US_EAST, 3: US_WEST, 4: ASIA, 10: US_EAST, 11: US_EAST, 12:
 SPREAD_MS: Final = 9
 QUEUE_MS: Final = 4
 MBIT: Final = 20
-"""The rate of a machine without a limit of its own: what a busy relay has to spare."""
+"""The rate of each machine: what a busy relay has to spare."""
 BUFFER_BYTES: Final = 256 << 10
 """What one connection holds in each direction before its sender is blocked."""
 CONNECT: Final = re.compile(r"CONNECT (127\.[\d.]+):(\d+) .*Basic (\S+)", re.DOTALL)
@@ -130,11 +128,8 @@ async def _serve(seed: int, commands: socket.socket) -> None:
     reader, writer = await asyncio.open_connection(sock=commands)
     writer.write(b"%d\n" % server.sockets[0].getsockname()[1])
     async for line in reader:
-        command, address, number = line.decode().split()
-        if command == "stall":
-            machines[address].stalled_until = loop.time() + float(number)
-        else:
-            machines[address].rate = float(number) * 125_000
+        address, seconds = line.decode().split()
+        machines[address].stalled_until = loop.time() + float(seconds)
 
 
 if __name__ == "__main__":

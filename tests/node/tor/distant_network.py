@@ -34,15 +34,8 @@ class DistantNetwork:
 
     async def stall(self, address: str, seconds: float) -> None:
         """Hold back everything that a machine sends and receives."""
-        await self._command(f"stall {address} {seconds}")
-
-    async def limit(self, address: str, mbit: float) -> None:
-        """Set the rate of a machine's link."""
-        await self._command(f"limit {address} {mbit}")
-
-    async def _command(self, line: str) -> None:
         async with self._sending:
-            await self._proxy.send_all(f"{line}\n".encode())
+            await self._proxy.send_all(f"{address} {seconds}\n".encode())
 
 
 @asynccontextmanager
