@@ -132,7 +132,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "segno": ("node/commands/qr.py", "node/web/rendering.py"),
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),
     "pycrdt": ("node/store/index.py",),
-    "trio_websocket": ("node/access/gateway.py", "node/chain/jsonrpc/websocket.py", "node/sharing/"),
+    "trio_websocket": ("node/access/gateway.py", "node/chain/jsonrpc/", "node/net/websockets.py", "node/sharing/"),
     "shtab": ("node/commands/installation/completion.py",),
     **dict.fromkeys(
         ("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"),
