@@ -39,6 +39,7 @@ class Typist:
 
     async def start(self) -> None:
         await self._window.click("canvas")
+        await trio.sleep(2)  # the window manager holds a click back, and on a busy machine a key could overtake it
         await self._keys("ctrl+End")
 
     async def work_one_round(self) -> None:
