@@ -118,8 +118,9 @@ async def test_unsolicited_reply_closes_connection(folder: Path) -> None:
 
 
 async def test_unresponsive_tor_raises_its_own_error(folder: Path) -> None:
-    async with fake_tor(folder) as tor, open_control(tor.control, answer_s=0.01) as control:
+    async with fake_tor(folder) as tor, open_control(tor.control) as control:
         tor.answer = lambda line: None
+        control._answer_s = 0.01  # only now, because a busy machine takes longer to authenticate
         with pytest.raises(TorUnresponsiveError, match="GETINFO within"):
             await control.info("version")
 
