@@ -311,12 +311,11 @@ class ScreenCapture:
     def _send_frame(self, segment: SegmentEncoder, at: int, *, new: bool, due: bool, last: bool) -> bool:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
-        with self._during("the recorder did not take its pictures"):
-            if not segment.encode(
-                at, wanted, self._send_message, only_with_tiles=not (new or due), rate=self._wishes.rate
-            ):
-                return False
-        self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
+        begun = clock(time.CLOCK_MONOTONIC)
+        if not segment.encode(at, wanted, self._send_message, only_with_tiles=not (new or due), rate=self._wishes.rate):
+            return False
+        self._at, self._awake = at, begun
+        self._slowest = clock(time.CLOCK_MONOTONIC) - begun, "the recorder did not take its pictures"
         return True
 
     def _detect_gap(self, at: int) -> bool:
@@ -324,7 +323,8 @@ class ScreenCapture:
         if self._lost or not self._at or at - self._at < MISSING_MS:
             return False
         asleep = at - self._at - (clock(time.CLOCK_MONOTONIC) - self._awake)
-        busy = self._slowest[1] or "the machine was too busy to look at the screen"
+        took, step = self._slowest
+        busy = step if took >= STILL_MS else "the machine was too busy to look at the screen"
         self._report_gap("the machine was suspended" if asleep >= MISSING_MS else busy)
         return True
 

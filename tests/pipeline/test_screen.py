@@ -39,6 +39,7 @@ class Simulation:
     honest: bool = True
     """Whether the X server reports changes."""
     grabbing_ms: int = 0
+    sending_ms: int = 0
     resized_in_grab: Area | None = None
     away: str = ""
     fps: int = 1000 // INTERVAL
@@ -57,6 +58,10 @@ class Simulation:
 
     def clock(self, which: int = time.CLOCK_BOOTTIME) -> int:
         return self.now - (self.asleep if which == time.CLOCK_MONOTONIC else 0)
+
+    def send(self, message: ScreenMessage) -> None:
+        self.messages.append(message)
+        self.now, self.sending_ms = self.now + self.sending_ms, 0
 
     def wait(self, seconds: float, news: int | None = None) -> bool:
         end = self.now + max(1, round(1000 * seconds))
@@ -115,7 +120,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Simulation]:
         simulation = Simulation(script or {}, until, **begin)  # type: ignore[arg-type]
         monkeypatch.setattr(screen, "clock", simulation.clock)
         monkeypatch.setattr(screen, "open_screen", lambda *_: Screen(simulation))
-        ScreenCapture(":7", CaptureTarget(), ENCODERS[0], simulation, simulation.messages.append).run()  # type: ignore[arg-type]
+        ScreenCapture(":7", CaptureTarget(), ENCODERS[0], simulation, simulation.send).run()  # type: ignore[arg-type]
         return simulation
 
     return play
@@ -223,6 +228,13 @@ def test_cause_of_gap_is_reported_before_new_segment(played: Callable[..., Simul
     simulation = played(70_000, {2_000: sleep})
     assert losses(simulation) == ["the machine was suspended"]
     assert kinds(simulation) == "EPLEP"
+
+
+def test_blocked_recorder_and_busy_machine_are_named_as_the_cause(played: Callable[..., Simulation]) -> None:
+    simulation = played(8_000, {2_000: lambda simulation: setattr(simulation, "sending_ms", 3_000)})
+    assert losses(simulation) == ["the recorder did not take its pictures"]
+    simulation = played(8_000, {2_000: lambda simulation: setattr(simulation, "now", simulation.now + 3_000)})
+    assert losses(simulation) == ["the machine was too busy to look at the screen"]
 
 
 def test_recording_resumes_after_server_loss_which_is_reported(played: Callable[..., Simulation]) -> None:
