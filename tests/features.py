@@ -47,9 +47,11 @@ COSTLY_FILES: Final = (
     "tests/consensus/test_club.py",
     "tests/consensus/test_long_proofs.py",
     "tests/consensus/test_model.py",
+    "tests/consensus/test_paged_tree.py",
     "tests/consensus/test_participant.py",
     "tests/consensus/test_pool_signer.py",
     "tests/consensus/test_restore_wait.py",
+    "tests/consensus/test_rules_3.py",
     "tests/consensus/test_schedule.py",
     "tests/contracts/test_artefacts.py",
     "tests/contracts/test_governance.py",
@@ -92,6 +94,7 @@ COSTLY_FILES: Final = (
     "tests/node/chain/test_outbox.py",
     "tests/node/chain/test_proposal_effect.py",
     "tests/node/daemon/test_standalone.py",
+    "tests/node/network_spec/test_amendments.py",
     "tests/node/overlay/test_club_repair.py",
     "tests/node/overlay/test_gossip.py",
     "tests/node/overlay/test_reconcile.py",
@@ -107,7 +110,9 @@ COSTLY_FILES: Final = (
     "tests/node/payouts/test_preflight.py",
     "tests/node/payouts/test_recompute.py",
     "tests/node/payouts/test_requests.py",
+    "tests/node/payouts/test_several_treasurers.py",
     "tests/node/payouts/test_treasury_orders.py",
+    "tests/node/payouts/test_two_senders.py",
     "tests/node/sandbox/test_process.py",
     "tests/node/search/test_command.py",
     "tests/node/sessions/test_catalog.py",
@@ -154,6 +159,7 @@ COSTLY_FILES: Final = (
     "tests/viewer/test_links.py",
     "tests/viewer/test_transfers.py",
     "tests/viewer/test_visit_file.py",
+    "tests/viewer/test_waiting.py",
 )
 """Files whose unit and component tests are left to the extended run. Each needs about seven CPU-seconds or more."""
 
