@@ -1,9 +1,10 @@
 """Exit codes, and the errors that end a command with them."""
 
 import errno
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import ClassVar, Final
+from enum import StrEnum, auto
+from typing import Any, ClassVar, Final
 
 from consensus.errors import LucidError
 
@@ -22,10 +23,117 @@ MEANINGS: Final = {
 }
 
 
-class CommandError(LucidError):
+class ErrorId(StrEnum):
+    """The errors that a program can tell apart. The values are a released interface: see docs/reference/errors.md."""
+
+    # General
+    INTERRUPTED = auto()
+    INTERNAL_ERROR = auto()
+    DISK_FULL = auto()
+    LOG_UNWRITABLE = auto()
+    INVALID_FIELD = auto()
+    # Signing in
+    SIGN_IN_WRONG = auto()
+    TOTP_WRONG = auto()
+    TOTP_SETUP_WRONG = auto()
+    ACCOUNT_REQUIRED = auto()
+    RATE_LIMITED = auto()
+    SCOPE_MISSING = auto()
+    FORM_OUTDATED = auto()
+    SIGN_IN_LINK_EXPIRED = auto()
+    WATCH_LINK_EXPIRED = auto()
+    # Passphrases and keys
+    PASSPHRASES_DIFFER = auto()
+    PASSPHRASE_TOO_SHORT = auto()
+    PASSPHRASE_REUSED = auto()
+    PASSPHRASE_WRONG = auto()
+    CURRENT_PASSPHRASE_WRONG = auto()
+    KEY_EXPORT_INVALID = auto()
+    KEY_EXPORT_MISMATCH = auto()
+    # Typed and pasted values
+    NAME_INVALID = auto()
+    NAME_TAKEN = auto()
+    NAME_NOT_ONE_LINE = auto()
+    REASON_NOT_ONE_LINE = auto()
+    TEXT_EMPTY = auto()
+    TEXT_TOO_LONG = auto()
+    TEXT_HAS_CONTROLS = auto()
+    DATES_REVERSED = auto()
+    DURATION_INVALID = auto()
+    INVITATION_INVALID = auto()
+    NETWORK_MISSING = auto()
+    TRON_ADDRESS_INVALID = auto()
+    ADDRESS_CHECKSUM = auto()
+    # Sessions
+    SESSION_NOT_FOUND = auto()
+    SESSION_DELETED = auto()
+    SESSION_ON_HOLD = auto()
+    SESSION_RECORDING = auto()
+    SESSION_NOT_CLOSED = auto()
+    SESSION_NOT_SEALED = auto()
+    SESSION_NOT_VIDEO = auto()
+    # Recording and sharing
+    MONITOR_NAME_MISSING = auto()
+    WINDOW_NAME_MISSING = auto()
+    AREA_MISSING = auto()
+    FRESH_DESKTOP_REQUIRED = auto()
+    ALREADY_RECORDING = auto()
+    GUEST_HAS_CONTROL = auto()
+    # Settings and backups
+    SETTINGS_CHANGED = auto()
+    INSIDE_DATA_DIRECTORY = auto()
+    DIRECTORY_MISSING = auto()
+    DIRECTORY_UNWRITABLE = auto()
+    BACKUP_NOT_FOUND = auto()
+
+
+class IdentifiedError(LucidError):
+    """An error that code recognises by its identifier. Its message is for people, and may change.
+
+    Without an identifier of its own, it has the identifier and the values of the error that it is raised from.
+    """
+
+    def __init__(self, message: str = "", error_id: str | None = None, /, **values: str | int) -> None:
+        super().__init__(message)
+        self._error_id = error_id
+        self._values = values
+
+    @property
+    def error_id(self) -> str | None:
+        """An ErrorId's value, or an unknown one from a newer version."""
+        return self._identity()[0]
+
+    @property
+    def error_values(self) -> Mapping[str, str | int]:
+        """The details that belong to the identifier, such as a limit."""
+        return self._identity()[1]
+
+    def _identity(self) -> tuple[str | None, Mapping[str, str | int]]:
+        error: BaseException | None = self
+        seen = list[BaseException]()  # `raise first from its_wrapper` closes a circle
+        while error is not None and error not in seen:
+            if isinstance(error, IdentifiedError) and error._error_id:
+                return error._error_id, error._values
+            if isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}:
+                return ErrorId.DISK_FULL, {}
+            seen.append(error)
+            error = error.__cause__
+        return None, {}
+
+    def to_json(self) -> dict[str, object]:
+        """Return the fields that report this error to another process or to a script."""
+        identity = {"error_id": self.error_id, "error_values": self.error_values} if self.error_id else {}
+        return {"error": str(self), **identity}
+
+
+class CommandError(IdentifiedError):
     """An error that ends a command. Its message is one line that names the cause and the fix."""
 
     code: ClassVar[int]
+
+    def to_json(self) -> dict[str, object]:
+        """Add the exit code."""
+        return super().to_json() | {"code": self.code}
 
 
 class UsageError(CommandError):
@@ -50,10 +158,22 @@ class CheckFailedError(CommandError):
     code = NO
 
 
+class InternalError(CommandError):
+    """The report of an unexpected exception."""
+
+    code = CRASHED
+
+
 CODES: Final[dict[int, type[CommandError]]] = {
     kind.code: kind for kind in (CheckFailedError, UsageError, UnavailableError)
 }
 """The error class for each exit code, used to re-raise an error that another process reported."""
+
+
+def error_from_json(fields: Mapping[str, Any], kind: type[CommandError] | None = None) -> CommandError:
+    """Rebuild an error from `to_json`. Its class is `kind`, or else that of its exit code."""
+    kind = kind or CODES.get(fields.get("code", UNAVAILABLE), UnavailableError)
+    return kind(fields["error"], fields.get("error_id"), **fields.get("error_values", {}))
 
 
 _ERRNO_MESSAGES: Final = {

@@ -3,6 +3,8 @@
     request    {"call": NAME, "args": {…}}       one line of JSON, at most 64 MiB, optionally with a file descriptor
     response   {"progress": {…}} …, then {"result": {…}} or {"error": MESSAGE, "code": 1 | 2 | 3}
 
+An error that has an identifier also has `error_id` and `error_values` (node/exits.py).
+
 While the daemon is starting, it only serves calls that need nothing but the data directory, such as those that store a
 recorder's records. Other calls get an error with `"starting": true`.
 

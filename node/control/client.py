@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar, overload
 
 from node.console import shell_word
 from node.control.declaration import DaemonCall
-from node.exits import CODES, CommandError, NotFoundError, UnavailableError
+from node.exits import CommandError, NotFoundError, UnavailableError, error_from_json
 from node.home.data_directory import Home
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
@@ -219,10 +219,8 @@ def memory_file(data: bytes) -> Iterator[int]:
 
 def _error_from(response: Mapping[str, Any]) -> Exception:
     if response.get("starting"):
-        return DaemonStartingError(response["error"])
-    if response.get("not_found"):
-        return NotFoundError(response["error"])
-    return CODES.get(response["code"], UnavailableError)(response["error"])
+        return error_from_json(response, DaemonStartingError)
+    return error_from_json(response, NotFoundError if response.get("not_found") else None)
 
 
 def _frozen_error(home: Path, pid: int) -> DaemonUnresponsiveError:

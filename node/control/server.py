@@ -161,7 +161,7 @@ class ControlServer:
             line, fd = await _read_request(connection)
         try:
             if is_guest:
-                await _send(connection, _encode_line({"error": FROM_GUEST, "code": CheckFailedError.code}))
+                await _send(connection, _encode_line(CheckFailedError(FROM_GUEST).to_json()))
                 return
             if line.startswith(b"GET "):
                 await _send(connection, await self._http_response(line))
@@ -170,7 +170,7 @@ class ControlServer:
                 call, request = self._parse(line, fd, progress)
             except CommandError as error:
                 starting = {"starting": True} if isinstance(error, DaemonStartingError) else {}
-                await _send(connection, _encode_line({"error": str(error), "code": error.code, **starting}))
+                await _send(connection, _encode_line(error.to_json() | starting))
                 return
             fd = None
             async with trio.open_nursery() as nursery:
@@ -204,17 +204,14 @@ class ControlServer:
             return _encode_line({"result": await call(request)})
         except CommandError as error:
             not_found = {"not_found": True} if isinstance(error, NotFoundError) else {}
-            return _encode_line({"error": str(error), "code": error.code, **not_found})
+            return _encode_line(error.to_json() | not_found)
         except trio.ClosedResourceError:
             stopping = UnavailableError("the daemon is stopping: try again when it is running")
-            return _encode_line({"error": str(stopping), "code": stopping.code})
+            return _encode_line(stopping.to_json())
         except Exception as error:
-            return _encode_line(
-                {
-                    "error": self.serving.report_failure(getattr(call, "__name__", "a call"), error),
-                    "code": UnavailableError.code,
-                }
-            )
+            failure = UnavailableError(self.serving.report_failure(getattr(call, "__name__", "a call"), error))
+            failure.__cause__ = error
+            return _encode_line(failure.to_json())
         finally:
             if request.fd is not None:
                 os.close(request.fd)

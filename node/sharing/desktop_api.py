@@ -18,7 +18,7 @@ from consensus.ids import SessionId
 from node.control.client import short_socket_path
 from node.control.declaration import DaemonCall, NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CODES, UnavailableError, UsageError
+from node.exits import UnavailableError, UsageError, error_from_json
 from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sharing import calls
@@ -137,6 +137,6 @@ async def call_desktop(socket_path: Path, call: DaemonCall[_Arguments, _Result],
         raise UsageError(OVER)
     response = json.loads(answer)
     if "error" in response:
-        raise CODES.get(response["code"], UnavailableError)(response["error"])
+        raise error_from_json(response)
     result: _Result = response["result"]
     return result
