@@ -7,7 +7,7 @@ Without pytest arguments, the tiers run concurrently and share the CPU through t
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
 
 The run fails if a tier fails or runs no test. The last line gives the totals: `N passed, N failed, N skipped`.
-`./lucid bench tests` checks the CPU budget.
+`./lucid bench tests` checks the time budgets.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""The division of the tests between `./lucid test`, which has a CPU budget, and `./lucid test extended`."""
+"""The division of the tests between `./lucid test`, which has a time budget, and `./lucid test extended`."""
 
 from typing import Final
 

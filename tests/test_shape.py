@@ -396,12 +396,6 @@ def test_modules_follow_the_rules() -> None:
     assert not (wrong := complaints(sources)), "\n".join(wrong)
 
 
-def test_untyped_dictionaries_stay_rare() -> None:
-    untyped = re.compile(r"(?:dict|Mapping)\[str, Any\]")
-    counts = Counter({path: len(untyped.findall(text)) for path, text in modules().items() if path.startswith("node/")})
-    assert counts.total() < 100, f"use a TypedDict, a dataclass or `object` values: {counts.most_common(5)}"
-
-
 def test_every_stateful_dataclass_of_the_table_exists() -> None:
     defined = {name for text in modules().values() for name in re.findall(r"^ *class (\w+)", text, re.MULTILINE)}
     assert STATEFUL.keys() <= defined

@@ -1,10 +1,11 @@
-"""The CPU time of the test suite, per file and against its budgets."""
+"""The duration of the test suite against its budgets, and the CPU time of each file."""
 
 import ctypes
 import os
 import resource
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -12,10 +13,8 @@ from typing import Final
 from tests.__main__ import ROOT, TIMES_REPORT
 from tests.bench.measure import table
 
-DEFAULT_BUDGET_S: Final = 1_100
-"""The CPU-seconds of `./lucid test`: about ten minutes on two cores."""
-TOTAL_BUDGET_S: Final = 1_900
-"""The CPU-seconds of `./lucid test` and `./lucid test extended` together."""
+BUDGET_MINUTES: Final = {"./lucid test": 10, ".ci/run": 50}
+"""The time that each command may take on two idle cores."""
 _PR_SET_CHILD_SUBREAPER: Final = 36
 
 
@@ -33,32 +32,25 @@ def run_measured(command: Sequence[str]) -> tuple[int, float]:
     return os.waitstatus_to_exitcode(ended[1]), after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
-def overruns(default_s: float, extended_s: float) -> list[str]:
-    """Return a sentence for each budget that is exceeded."""
-    totals = (
-        ("./lucid test", default_s, DEFAULT_BUDGET_S),
-        ("./lucid test and ./lucid test extended", default_s + extended_s, TOTAL_BUDGET_S),
-    )
-    return [
-        f"{name} took {used:.0f} CPU-seconds, above the budget of {most}" for name, used, most in totals if used > most
-    ]
-
-
 def main(_folder: Path, _rounds: int) -> None:
-    """Run the default and the extended tests once. Exit with 1 if a test fails or a budget is exceeded."""
-    rows, totals, problems = [["CPU-seconds", "run", "file"]], [], []
-    for name, arguments in (("default", []), ("extended", ["extended"])):
-        TIMES_REPORT.unlink(missing_ok=True)
-        code, total = run_measured([sys.executable, "-P", "-m", "tests", *arguments])
-        files = [line.split("\t") for line in TIMES_REPORT.read_text().splitlines()[1:]]
-        rest = total - sum(float(cpu) for _, cpu, _ in files)
-        rows += [[cpu, name, file] for _, cpu, file in files]
-        rows.append([f"{rest:.1f}", name, "(collecting tests, and processes that outlived their parent)"])
-        totals.append(total)
-        problems += [f"the {name} tests failed, so their time is not comparable"] if code else []
-    table(rows)
-    print(
-        f"default: {totals[0]:.0f} of {DEFAULT_BUDGET_S} CPU-seconds; together: {sum(totals):.0f} of {TOTAL_BUDGET_S}"
-    )
-    if problems := problems + overruns(*totals):
+    """Run each command once on two cores. Exit with 1 if it fails or exceeds its budget."""
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
+    files = [["CPU-seconds", "command", "file"]]
+    totals = [["command", "minutes", "budget", "CPU-seconds"]]
+    problems = []
+    for command, budget in BUDGET_MINUTES.items():
+        start = time.monotonic()
+        code, cpu_s = run_measured(command.split())
+        minutes = (time.monotonic() - start) / 60
+        totals.append([command, f"{minutes:.1f}", str(budget), f"{cpu_s:.0f}"])
+        if code:
+            problems.append(f"{command} failed, so its time is not comparable")
+            continue
+        if minutes > budget:
+            problems.append(f"{command} took {minutes:.1f} minutes, above the budget of {budget}")
+        rows = [line.split("\t") for line in TIMES_REPORT.read_text().splitlines()[1:]]
+        files += [[cpu, command, file] for _, cpu, file in rows]
+    table(files)
+    table(totals)
+    if problems:
         sys.exit("\n".join(problems))

@@ -2,10 +2,13 @@
 
 import subprocess
 import sys
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 
-from tests.bench.suite import ROOT, overruns
+from tests.bench import suite
+from tests.bench.suite import ROOT
 
 ORPHAN = """
 import os, time
@@ -23,11 +26,17 @@ raise SystemExit(7)
 
 
 @pytest.mark.parametrize(
-    ("default_s", "extended_s", "budgets"),
-    [(1_100, 800, []), (1_101, 0, ["1100"]), (900, 1_001, ["1900"]), (1_200, 900, ["1100", "1900"])],
+    ("default_s", "ci_s", "code", "problem"),
+    [(600, 3_000, 0, ""), (601, 0, 0, "budget of 10$"), (0, 3_001, 0, "budget of 50$"), (0, 0, 1, "failed")],
 )
-def test_each_exceeded_budget_is_reported(default_s, extended_s, budgets):
-    assert [sentence.split()[-1] for sentence in overruns(default_s, extended_s)] == budgets
+def test_each_exceeded_budget_is_reported(default_s, ci_s, code, problem, monkeypatch, tmp_path):
+    monkeypatch.setattr(suite, "time", SimpleNamespace(monotonic=iter([0, default_s, 0, ci_s]).__next__))
+    monkeypatch.setattr(suite, "run_measured", lambda _: (code, 1))
+    monkeypatch.setattr(suite, "TIMES_REPORT", tmp_path / "times")
+    monkeypatch.setattr(suite.os, "sched_setaffinity", lambda *_: None)
+    suite.TIMES_REPORT.write_text("heading\n2\t1\tfile\n")
+    with pytest.raises(SystemExit, match=problem) if problem else nullcontext():
+        suite.main(tmp_path, 1)
 
 
 @pytest.mark.component
