@@ -65,6 +65,33 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the record store is damaged"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: FileDamaged
+        expr: max without (code) (lucid_finding{code=~"file[.]damaged|log[.]damaged|sessions[.]damaged|vault[.]damaged|vault[.]missing|vault[.]unreadable"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a file of the data directory is damaged"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: SettingsInvalid
+        expr: max without (code) (lucid_finding{code=~"home[.]invalid"}) > 0
+        for: 15m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the settings cannot be used"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: WorkFails
+        expr: max without (code) (lucid_finding{code=~"work[.]failed"}) > 0
+        for: 15m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: background work keeps failing"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupLate
         expr: max without (code) (lucid_finding{code=~"backup[.]late"}) > 0
         for: 60m

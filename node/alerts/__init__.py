@@ -11,21 +11,21 @@ import json
 import os
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.ids import Millis
+from node.exits import reason
+from node.files.failures import clear_failure, report_failure
+from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
 from pipeline import durable
 
 SAYS_MAX: Final = 2_000
 KEPT_MAX: Final = 100
-UNREADABLE: Final = (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError)
-"""The exceptions that reading malformed JSON can raise."""
 WAITING_MAX: Final = 1_000
 """If more alerts than this are pending, the oldest are dropped, and one alert reports that."""
 DROPPED: Final = "AlertsDropped"
@@ -77,24 +77,26 @@ class StoredAlert:
 def queue_alert(home: Home, alert: Alert) -> bool:
     """Queue an alert for the running or next daemon to deliver.
 
-    Returns False if it cannot be written: a failed alert must not stop the caller's work.
+    Returns False if it cannot be written: a failed alert must not stop the caller's work. `status` reports the failure.
     """
     now = time.time_ns()
     alert = replace(alert, since=alert.since or Millis(now // 1_000_000), says=alert.says[:SAYS_MAX])
-    with suppress(OSError), as_owner(home.path):
-        _folder(home).mkdir(mode=0o700, parents=True, exist_ok=True)
-        store_alert(StoredAlert(_folder(home) / f"{now:020}-{os.urandom(4).hex()}.json", alert, Millis(0), ()))
-        return True
-    return False
+    file = _folder(home) / f"{now:020}-{os.urandom(4).hex()}.json"
+    try:
+        with as_owner(home.path):
+            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            store_alert(StoredAlert(file, alert, Millis(0), ()))
+    except OSError as error:
+        report_failure(home.path, "alerts.queue", f"cannot store an alert in {file.parent}: {reason(error)}")
+        return False
+    clear_failure(home.path, "alerts.queue")
+    return True
 
 
 def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
-    """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. Invalid files are skipped."""
-    alerts = []
-    for file in sorted(_folder(home).glob(f"[0-9]*.{which}")):
-        with suppress(OSError, *UNREADABLE):
-            alerts.append(_read(file))
-    return alerts
+    """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. `doctor` names damaged ones."""
+    files = sorted(_folder(home).glob(f"[0-9]*.{which}"))
+    return [StoredAlert(file, *content) for file in files if (content := ALERT.read(file)) is not None]
 
 
 def store_alert(stored: StoredAlert) -> None:
@@ -128,10 +130,13 @@ def _folder(home: Home) -> Path:
     return home.alerts / "kept"
 
 
-def _read(file: Path) -> StoredAlert:
-    record: Mapping[str, Any] = json.loads(file.read_bytes())
+def _parse(data: bytes) -> tuple[Alert, Millis, tuple[str, ...]]:
+    record: Mapping[str, Any] = json.loads(data)
     severity = Severity(record["severity"])
     state = AlertState(record["state"])
     since, until = (Millis(int(record[name])) for name in ("since", "until"))
     alert = Alert(str(record["alert"]), str(record["says"]), severity, state, since, until)
-    return StoredAlert(file, alert, Millis(int(record["told"])), tuple(map(str, record["taken"])))
+    return alert, Millis(int(record["told"])), tuple(map(str, record["taken"]))
+
+
+ALERT: Final = StateFile("alerts/kept/[0-9]*", _parse, OnDamage.IGNORE, "one alert is neither shown nor sent")

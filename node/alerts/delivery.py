@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -13,6 +12,7 @@ from consensus.ids import Millis
 from node.alerts import StoredAlert, load_alerts, prune_alerts, store_alert
 from node.alerts.channels import AlertChannel, channels_of
 from node.exits import CommandError
+from node.files.failures import clear_failure, report_failure, reporting_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsFollower
@@ -44,6 +44,7 @@ class AlertSender:
         self._now = now
         self._pauses = dict[str, float]()
         self._next = dict[str, float]()
+        self._errors = dict[str, str]()
         self._sent = set[tuple[Path, str]]()
         """Deliveries that may not be recorded on disk yet, so that a full disk causes no duplicates."""
 
@@ -68,6 +69,7 @@ class AlertSender:
             try:
                 channel.send([stored.alert for stored in part], self._node)
             except CommandError as error:
+                self._errors[name] = f"alerts cannot be sent to the {name}: {error}"
                 pause = self._pauses[name] = min(2 * self._pauses.get(name, PAUSE_S / 2), PAUSE_MOST_S)
                 self._next[name] = self._now() + pause
                 self._log.warning(
@@ -75,8 +77,14 @@ class AlertSender:
                 )
             else:
                 self._pauses.pop(name, None)
+                self._errors.pop(name, None)
                 self._sent |= {(stored.file, name) for stored in part}
-        self._record_deliveries(waiting)
+        if waiting and (errors := [self._errors[name] for name in self._channels if name in self._errors]):
+            report_failure(self._home.path, "alerts.send", "; ".join(errors))
+        else:
+            clear_failure(self._home.path, "alerts.send")
+        with reporting_failure(self._home.path, "alerts.sent", "cannot note which alerts were sent"):
+            self._record_deliveries(waiting)
 
     def _record_deliveries(self, waiting: Sequence[StoredAlert]) -> None:
         now = wall_ms()
@@ -84,11 +92,9 @@ class AlertSender:
             taken = (*stored.taken, *[name for name in self._channels if (stored.file, name) in self._sent])
             is_delivered = self._channels.keys() <= set(taken)
             if is_delivered or taken != stored.taken:
-                with suppress(OSError):
-                    store_alert(replace(stored, taken=taken, told=now if is_delivered else Millis(0)))
-                    self._sent -= {(stored.file, name) for name in taken}
-        with suppress(OSError):
-            prune_alerts(load_alerts(self._home) if waiting else ())
+                store_alert(replace(stored, taken=taken, told=now if is_delivered else Millis(0)))
+                self._sent -= {(stored.file, name) for name in taken}
+        prune_alerts(load_alerts(self._home) if waiting else ())
 
 
 class ConfiguredAlertSender(AlertSender):

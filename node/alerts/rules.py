@@ -49,6 +49,14 @@ RULES: Final = (
     ),
     AlertRule("HoldsFillDisk", Severity.WARNING, "sessions on legal hold use most of the disk space", ("hold.room",)),
     AlertRule("StoreDamaged", Severity.CRITICAL, "the record store is damaged", ("store.damaged", "store.missing")),
+    AlertRule(
+        "FileDamaged",
+        Severity.WARNING,
+        "a file of the data directory is damaged",
+        ("file.damaged", "log.damaged", "sessions.damaged", "vault.damaged", "vault.missing", "vault.unreadable"),
+    ),
+    AlertRule("SettingsInvalid", Severity.WARNING, "the settings cannot be used", ("home.invalid",), 15 * MINUTE_MS),
+    AlertRule("WorkFails", Severity.WARNING, "background work keeps failing", ("work.failed",), 15 * MINUTE_MS),
     AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
     AlertRule(
         "BackupUnsafe",

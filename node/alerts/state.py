@@ -2,13 +2,12 @@
 
 import json
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from consensus.ids import Millis
-from node.alerts import UNREADABLE
 from node.alerts.rules import HeldAlert
+from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from pipeline import durable
 
@@ -31,20 +30,25 @@ class HealthState:
         return {name: condition for name, condition in self.held.items() if condition.told}
 
 
+def _parse(data: bytes) -> HealthState:
+    record: Mapping[str, Any] = json.loads(data)
+    findings = {str(code): str(message) for code, message in record["found"].items()}
+    held = {
+        str(name): HeldAlert(
+            Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
+        )
+        for name, fields in record["held"].items()
+    }
+    figures = {str(name): int(value) for name, value in record["figures"].items()}
+    return HealthState(Millis(int(record["looked"])), findings, held, figures)
+
+
+HEALTH_STATE: Final = StateFile("alerts/watched", _parse, OnDamage.REBUILD, "current alerts are sent again")
+
+
 def load_health_state(home: Home) -> HealthState:
-    """Load the last result; an empty one if there is none or its file is invalid."""
-    with suppress(OSError, *UNREADABLE):
-        record: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
-        findings = {str(code): str(message) for code, message in record["found"].items()}
-        held = {
-            str(name): HeldAlert(
-                Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
-            )
-            for name, fields in record["held"].items()
-        }
-        figures = {str(name): int(value) for name, value in record["figures"].items()}
-        return HealthState(Millis(int(record["looked"])), findings, held, figures)
-    return HealthState()
+    """Load the last result; an empty one if there is none or its file is damaged."""
+    return HEALTH_STATE.read(home.alerts / "watched") or HealthState()
 
 
 def store_health_state(home: Home, state: HealthState) -> None:

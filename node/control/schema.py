@@ -1,6 +1,7 @@
 """Reads the types of call declarations at run time, and checks decoded JSON against them."""
 
-from collections.abc import Iterator, Mapping
+import json
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from types import NoneType, UnionType
@@ -10,6 +11,7 @@ from typing import (
     Final,
     NotRequired,
     Required,
+    TypeVar,
     Union,
     get_args,
     get_origin,
@@ -19,6 +21,8 @@ from typing import (
 
 from node.control.declaration import SOCKET_ONLY
 from node.exits import UsageError
+
+Content = TypeVar("Content")
 
 _EXPECTED: Final = {
     str: "a string",
@@ -91,6 +95,18 @@ def mismatches(annotation: Any, value: object, path: str, *, exact: bool = False
     elif isinstance(value, dict):
         for key, item in value.items():
             yield from mismatches(get_args(kind)[1], item, f"{path}.{key}", exact=exact)
+
+
+def json_as(kind: type[Content]) -> Callable[[bytes], Content]:
+    """Return a parser for JSON of a declared type, such as a TypedDict. The parser raises ValueError."""
+
+    def parse(data: bytes) -> Content:
+        content: Content = json.loads(data)
+        for message in mismatches(kind, content, "content"):
+            raise ValueError(message)
+        return content
+
+    return parse
 
 
 def check_arguments(declared: Any, arguments: Mapping[str, object]) -> None:

@@ -20,6 +20,9 @@ from node.backup.last_run import (
 from node.console import format_count, size
 from node.control.client import answers
 from node.exits import CommandError, reason
+from node.files.failures import load_failures
+from node.files.state_file import OnDamage
+from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
@@ -39,6 +42,7 @@ from node.wallet.vault import needs_passphrase
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed, open_opening
 
+NAMED_FILES: Final = 10
 RECENT_SESSIONS: Final = 10
 """The number of recent sessions for which the vault is checked to have the master key. Later sessions have later keys
 unless the clock was wrong.
@@ -59,10 +63,32 @@ def folder(home: Home) -> Iterator[Finding]:
         yield Finding("home.invalid", str(error), stops=True)
 
 
-def vault(home: Home) -> Iterator[Finding]:
-    """Check that the key vault exists, is current and is protected by a passphrase."""
+def check_state_files(home: Home) -> Iterator[Finding]:
+    """Name each damaged state file. For a kind with many damaged files, name the first ones and count the others."""
+    from node.state_catalog import STATE_FILES  # imports a part of every feature
+
+    for kind in (*STATE_FILES, HISTORY):
+        messages = [str(error) for error in kind.find_damage(home.path)]
+        if others := len(messages[NAMED_FILES:]):
+            files = format_count(others, "more file is", "more files are")
+            messages[NAMED_FILES:] = [f"{files} damaged in {home.path / kind.pattern}: check the disk with `dmesg`"]
+        for message in messages:
+            if kind.on_damage is OnDamage.REBUILD:
+                yield Finding("file.rebuildable", message)
+            else:
+                yield Finding("file.damaged", message, stops=kind.on_damage is OnDamage.REFUSE)
+
+
+def check_failures(home: Home) -> Iterator[Finding]:
+    """Report the background work whose last attempt failed."""
+    for message in load_failures(home.path).values():
+        yield Finding("work.failed", message)
+
+
+def vault_file(home: Home) -> Iterator[Finding]:
+    """Check that the key vault exists and can be read."""
     try:
-        closed = needs_passphrase(home.vault.read_bytes())
+        needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
         advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
         yield Finding("vault.missing", home.interrupted_restore() or f"there is no key vault: {advice}", stops=True)
@@ -70,22 +96,28 @@ def vault(home: Home) -> Iterator[Finding]:
         yield Finding("vault.unreadable", f"cannot read {home.vault} ({reason(error)}): check its owner", stops=True)
     except CommandError as error:
         yield Finding("vault.damaged", str(error), stops=True)
-    else:
-        if is_missing_keys(home.records):
-            yield Finding("vault.outdated", KEYS_MISSING)
-        if not closed:
-            remedy = "set a passphrase with `lucid-node keys change-passphrase`"
-            yield Finding("vault.plaintext", f"the keys are stored unencrypted: {remedy}")
-        elif recovery.is_only_here(recovery.GENERATED):
-            yield Finding(
-                "vault.unsaved",
-                f"the passphrase of the keys and the backups exists only on this machine: {recovery.remedy()}",
-            )
-        elif home.tpm.exists():
-            try:
-                unseal(home.tpm)
-            except CommandError as error:
-                yield Finding("vault.tpm", f"the TPM cannot unlock the vault: {error}")
+
+
+def vault(home: Home) -> Iterator[Finding]:
+    """Check that the key vault is readable, is current and is protected by a passphrase."""
+    if findings := list(vault_file(home)):
+        yield from findings
+        return
+    if is_missing_keys(home.records):
+        yield Finding("vault.outdated", KEYS_MISSING)
+    if not needs_passphrase(home.vault.read_bytes()):
+        remedy = "set a passphrase with `lucid-node keys change-passphrase`"
+        yield Finding("vault.plaintext", f"the keys are stored unencrypted: {remedy}")
+    elif recovery.is_only_here(recovery.GENERATED):
+        yield Finding(
+            "vault.unsaved",
+            f"the passphrase of the keys and the backups exists only on this machine: {recovery.remedy()}",
+        )
+    elif home.tpm.exists():
+        try:
+            unseal(home.tpm)
+        except CommandError as error:
+            yield Finding("vault.tpm", f"the TPM cannot unlock the vault: {error}")
 
 
 def records(home: Home) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ from node.appliance import firewall
 from node.console import size
 from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, peer_pid
 from node.exits import CommandError, reason
+from node.files.state_file import DamagedFileError
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
@@ -21,14 +22,19 @@ from node.updates.status import updates
 
 
 def run_checks(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
-    """Run the checks and return the findings of each."""
-    return [(name, list(_run_check(check, home))) for name, check in checks.items()]
+    """Run the checks and return the findings of each.
+
+    A check that needs a damaged file repeats its finding, so that it does not appear to have passed.
+    """
+    return [(name, list(dict.fromkeys(_run_check(check, home)))) for name, check in checks.items()]
 
 
 def _run_check(check: Check, home: Home) -> Iterator[Finding]:
     """Run one check. An unreadable file becomes a finding, so that the other checks still run."""
     try:
         yield from check(home)
+    except DamagedFileError as error:
+        yield Finding("file.damaged", str(error), stops=True)
     except OSError as error:
         yield Finding("file.unreadable", f"{error.filename or home.path}: {reason(error)}", stops=True)
 
@@ -40,6 +46,8 @@ def machine_checks() -> dict[str, Check]:
         "libraries": check_system.packages,
         "home and settings": at_home.folder,
         "permissions": check_exposure.permissions,
+        "state files": at_home.check_state_files,
+        "background work": at_home.check_failures,
         "key vault": at_home.vault,
         "records": at_home.records_and_redo_log,
         "restore drill": at_home.check_restore_test,

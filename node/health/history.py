@@ -10,11 +10,11 @@ for an hour, in either direction, therefore costs a few intervals instead of the
 
 import json
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
 _VERSION: Final = 1
@@ -102,14 +102,20 @@ def _growth(before: int | None, after: int | None) -> int | None:
     return after - before if before is not None and before <= after else after
 
 
+def _parse(data: bytes) -> History:
+    stored = json.loads(data)
+    if stored["version"] != _VERSION:
+        raise ValueError("the history is from another version")
+    intervals = {name: {int(row[0]): _measures(row[1:]) for row in stored[name]} for name in PERIODS}
+    return History(intervals, _measures(stored["last"]))
+
+
+HISTORY: Final = StateFile("history", _parse, OnDamage.REBUILD, "the charts of the web UI start again")
+
+
 def load_history(file: Path) -> History:
     """Read the history. A missing or damaged file counts as an empty history."""
-    with suppress(OSError, ValueError, TypeError, LookupError):
-        stored = json.loads(file.read_bytes())
-        if stored["version"] == _VERSION:
-            intervals = {name: {int(row[0]): _measures(row[1:]) for row in stored[name]} for name in PERIODS}
-            return History(intervals, _measures(stored["last"]))
-    return History()
+    return HISTORY.read(file) or History()
 
 
 def _measures(values: list[Any]) -> Measures:

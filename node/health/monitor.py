@@ -11,6 +11,7 @@ The anomaly checks read only the newest sessions.
 """
 
 import math
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -34,6 +35,7 @@ from node.alerts.weekly_report import WEEKLY, report
 from node.console import format_count, format_time, size, span
 from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
+from node.files.failures import clear_failure, report_failure
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
@@ -72,6 +74,7 @@ SESSIONS: Final = 1_000
 """The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
 _OPEN: Final = "open "
 """The key prefix, followed by a session ID, with which the stored health state remembers that a session was open."""
+_OPEN_KEY: Final = re.compile(_OPEN + "([0-9a-f]{64})")
 
 
 def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[list[Alert], dict[str, int]]:
@@ -79,7 +82,7 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
     if not has_store(home.store):
         return [], dict(before)
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
-    were_open = [SessionId(bytes.fromhex(name.removeprefix(_OPEN))) for name in before.keys() - figures.keys()]
+    were_open = [SessionId(bytes.fromhex(match[1])) for name in before if (match := _OPEN_KEY.fullmatch(name))]
     with open_for_reading(home.records) as reader:
         sessions = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
         figures |= {_OPEN + session.hex(): one.started for session, one in sessions.items() if one.ended is None}
@@ -133,7 +136,7 @@ class HealthMonitor:
         self._home = home
 
     async def run(self) -> None:
-        """Run a check every LOOK_S seconds until cancelled."""
+        """Run a check every CHECK_INTERVAL_S seconds until cancelled."""
         command = [sys.executable, "-P", "-m", "node.health.monitor", str(self._home.path)]
         sent = -math.inf
         while True:
@@ -160,7 +163,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     """Run the checks once and queue the resulting alerts. Raises CommandError, OSError or AlertWriteError."""
     before = load_health_state(home)
     status = None
-    with suppress(CommandError):  # for example a damaged store, which its own check reports
+    with suppress(CommandError, OSError):  # for example a damaged store, which its own check reports
         status = status_of(home)
     findings = _problems(home, status, before, now)
     if status is not None and status["running"]:
@@ -184,10 +187,11 @@ def check_once(home: Home, now: Millis) -> HealthState:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
         figures |= measured
-    if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
-        figures["reported"] = now
-        if text := report(collect_report_data(home, now)):
-            alerts.append(Alert(WEEKLY, text, Severity.INFO))
+    with suppress(CommandError):  # invalid settings or a damaged file, whose alert must still be sent
+        if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
+            if text := report(collect_report_data(home, now)):
+                alerts.append(Alert(WEEKLY, text, Severity.INFO))
+            figures["reported"] = now
     if lost := [alert for alert in alerts if not queue_alert(home, alert)]:
         raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
     store_health_state(home, after := HealthState(now, findings, held, figures))
@@ -199,6 +203,9 @@ def _problems(home: Home, status: NodeStatus | None, before: HealthState, now: M
     checks: dict[str, Check] = {
         "home": at_home.folder,
         "permissions": check_exposure.readonly,
+        "state files": at_home.check_state_files,
+        "background work": at_home.check_failures,
+        "key vault": at_home.vault_file,
         "records": at_home.records,
         "restore drill": at_home.check_restore_test,
         "backup": at_home.check_backup,
@@ -209,13 +216,11 @@ def _problems(home: Home, status: NodeStatus | None, before: HealthState, now: M
     }
     if status is not None:
         checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
-    problems: dict[str, str] = {}
+    messages: dict[str, list[str]] = {}
     for _, findings in doctor.run_checks(home, checks):
         for finding in findings:
-            problems[finding.code] = (
-                f"{problems[finding.code]}; {finding.mend}" if finding.code in problems else finding.mend
-            )
-    return problems
+            messages.setdefault(finding.code, []).append(finding.mend)
+    return {code: "; ".join(dict.fromkeys(texts)) for code, texts in messages.items()}
 
 
 def _sample(home: Home, status: RunningStatus) -> Measures:
@@ -364,7 +369,9 @@ def main(folder: str, quiet: str = "") -> int:
         return UNAVAILABLE if quiet else _send(home, error, log)
     except (CommandError, OSError) as error:
         log.warning("look.failed", reason=str(error))
+        report_failure(home.path, "health", f"the health check failed, so no alerts are raised: {error}")
         return UNAVAILABLE
+    clear_failure(home.path, "health")
     return DONE
 
 

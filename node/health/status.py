@@ -20,6 +20,7 @@ from node.backup.last_run import (
 )
 from node.console import format_count
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, answers, ask
+from node.files.failures import load_failures
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network, ledger_mode_of
@@ -103,6 +104,8 @@ class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
     backup: BackupSummary | None
     damage: str | None
     """The warning about what `scrub` has not repaired."""
+    failed_work: dict[str, str]
+    """The message of each kind of background work whose last attempt failed."""
     alerts: list[str]
 
 
@@ -322,6 +325,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         "payouts_due": read_due(home.payrolls, wall_ms()),
         "backup": backup_summary(home),
         "damage": load_failed_checks(home.backups).get(SCRUB),
+        "failed_work": load_failures(home.path),
         "alerts": [*load_health_state(home).firing],
     }
 

@@ -84,6 +84,8 @@ class Home:
     """The bytes received and sent in this month (node/net/traffic)."""
     history = _HomePath("history")
     """The measurements for the charts of the web UI (node/health/history)."""
+    failures = _HomePath("failures")
+    """Directory of the messages of background work that has failed (node/files/failures)."""
     chunks = _HomePath("chunks")
     """Directory of the sealed chunks of this node's sessions, named by content hash."""
     moved = _HomePath("moved")

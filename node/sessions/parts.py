@@ -149,7 +149,7 @@ TABLE_PATHS: Final = ("store", "redo")
 """The entries that hold the tables. A backup copies their rows, not their files."""
 MACHINE_PATHS: Final = (
     *("vault", "vault.tpm", "drill", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
-    *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since"),
+    *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since", "failures"),
 )
 """Entries that are no part of a session, and that snapshots leave out. A backup stores the vault separately."""
 NODE_PATHS: Final = (

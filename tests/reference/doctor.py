@@ -15,7 +15,9 @@ INTRODUCTION: Final = """
 tor's control port and the kernel. Two checks go through Tor, unless you pass `--offline`: that of your
 [TRON nodes](tron-nodes.md#check-your-nodes), and that of the address for [unattended access](access.md).
 
-A finding marked FAIL prevents the node from running, and the command exits with 1. With only warnings it exits with 0.
+A finding marked FAIL stops the node or one of its features, and the command exits with 1. With only warnings it exits
+with 0.
+
 With `--json`, each entry of `findings` has a `code` that stays the same in later releases, `stops` (true for FAIL), and
 the message in `mend`.
 """
@@ -134,6 +136,19 @@ CODES: Final = {
             FAIL,
             "A file has a different owner than the data directory, typically after a command was run with sudo.",
             "Run the `chown` command in the message.",
+        ),
+        (
+            "file.damaged",
+            FAIL,
+            "A state file is damaged or unreadable. This is a warning if Lucid only leaves out that entry.",
+            "Follow the message, which names the file and its remedy.",
+        ),
+        ("file.rebuildable", WARN, "A file that Lucid rebuilds is damaged or unreadable.", "Wait, or remove the file."),
+        (
+            "work.failed",
+            WARN,
+            "A write, a removal or a delivery failed in the background.",
+            "Remove the cause. The finding ends when the work next succeeds.",
         ),
         ("file.unreadable", FAIL, "A file could not be read during a check.", "Check its permissions and the disk."),
         ("file.open", WARN, "Other users can access a private file.", "Run `chmod 600` on it."),

@@ -314,6 +314,8 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         yield "records    the store is out of date: run `lucid-node recover`"
     if status["damage"]:
         yield f"damage     {status['damage']}"
+    for message in status["failed_work"].values():
+        yield f"failed     {message}"
     if status["keys_missing"]:
         yield f"keys       {KEYS_MISSING}"
     if status["unknown_files"]:

@@ -1,0 +1,123 @@
+"""The reader of the small files in a data directory. Each kind of file declares what its damage means.
+
+A file that does not exist is an ordinary answer (None). A file that cannot be read or parsed is damaged, and `doctor`
+names it, because node/state_catalog.py lists every declaration.
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final, Generic, TypeVar
+
+from consensus.errors import LucidError
+from node.console import shell_word
+from node.exits import UnavailableError, reason
+
+Content_co = TypeVar("Content_co", covariant=True)
+
+_MALFORMED: Final = (LucidError, ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
+"""The exceptions with which a parser may reject a file."""
+
+
+class OnDamage(StrEnum):
+    """What a reader does with a damaged file."""
+
+    REBUILD = "rebuild"
+    """Treat it as absent. It is derived from other data, and the next write replaces it."""
+    IGNORE = "ignore"
+    """Leave out this entry. Only for files whose absence permits nothing and deletes nothing."""
+    REFUSE = "refuse"
+    """Fail whatever needs the file."""
+
+
+class DamagedFileError(UnavailableError):
+    """A state file, or its directory, exists but cannot be used."""
+
+
+@dataclass(frozen=True, slots=True)
+class StateFile(Generic[Content_co]):
+    """The declaration of one kind of state file."""
+
+    pattern: str
+    """The path below the data directory. Wildcards match no hidden names, which are files still being written."""
+    parse: Callable[[bytes], Content_co]
+    on_damage: OnDamage
+    effect: str
+    """The consequence for the user, which follows "FILE is damaged, so"."""
+    remedy: str = "run `rm {file}`"
+
+    def read(self, file: Path) -> Content_co | None:
+        """Return a file's content, or None if it is absent. Damage raises DamagedFileError only with REFUSE."""
+        try:
+            return self.read_strictly(file)
+        except DamagedFileError:
+            if self.on_damage is OnDamage.REFUSE:
+                raise
+            return None
+
+    def read_strictly(self, file: Path) -> Content_co | None:
+        """Return a file's content, or None if it is absent. Raise DamagedFileError for any damage."""
+        try:
+            data = file.read_bytes()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise self._unreadable(file, error) from error
+        try:
+            return self.parse(data)
+        except _MALFORMED as error:
+            raise DamagedFileError(f"{file} is damaged, so {self.effect}: {self._remedy(file)}") from error
+
+    def read_all(self, directory: Path) -> Iterator[tuple[Path, Content_co]]:
+        """Yield each file of this kind in a directory with its content, by name.
+
+        Raise DamagedFileError as `read` does, and if the directory cannot be listed, which does not make it empty.
+        """
+        for file in self._matches(directory, self.pattern.rpartition("/")[2]):
+            if (content := self.read(file)) is not None:
+                yield file, content
+
+    def find_damage(self, root: Path) -> Iterator[DamagedFileError]:
+        """Yield an error for each damaged file of this kind in a data directory."""
+        return self._find_damage(root, self.pattern.split("/"))
+
+    def _find_damage(self, path: Path, names: list[str]) -> Iterator[DamagedFileError]:
+        try:
+            if not names:
+                self.read_strictly(path)
+                return
+            for match in self._matches(path, names[0]):
+                if len(names) == 1 or match.name == names[0] or os.path.isdir(match):
+                    yield from self._find_damage(match, names[1:])
+        except DamagedFileError as error:
+            yield error
+
+    def _matches(self, directory: Path, pattern: str) -> list[Path]:
+        try:
+            names = sorted(os.listdir(directory))
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            raise self._unreadable(directory, error) from error
+        return [
+            directory / name
+            for name in names
+            if name == pattern or (not name.startswith(".") and fnmatchcase(name, pattern))
+        ]
+
+    def _unreadable(self, path: Path, error: OSError) -> DamagedFileError:
+        """Describe a failed read. The content may be intact, so removing the file is never the first advice."""
+        if isinstance(error, PermissionError):
+            path = next((part for part in (path, *path.parents) if os.path.lexists(part)), path)
+            remedy = f"check its owner, and run `chmod u+rwX {shell_word(path)}`"
+        elif isinstance(error, IsADirectoryError | NotADirectoryError):
+            remedy = "move what is in its way out of the data directory"
+        else:
+            remedy = f"if the disk cannot return it, {self._remedy(path)}"
+        return DamagedFileError(f"{path} cannot be read ({reason(error)}), so {self.effect}: {remedy}")
+
+    def _remedy(self, file: Path) -> str:
+        return self.remedy.format(file=shell_word(file))

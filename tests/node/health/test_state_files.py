@@ -1,0 +1,123 @@
+"""Damaged state files and failed background work reach the caller, `status`, `doctor` and the alerts."""
+
+import errno
+import io
+from pathlib import Path
+
+import pytest
+
+from node.alerts import Alert, load_alerts, queue_alert
+from node.alerts.channels import AlertFile
+from node.alerts.delivery import AlertSender
+from node.alerts.rules import MINUTE_MS
+from node.cli import main
+from node.control.schema import json_as
+from node.files.failures import load_failures, reporting_failure
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.health.check_home import NAMED_FILES, check_failures, check_state_files
+from node.health.monitor import check_once
+from node.health.status import status_of
+from node.home.data_directory import Home
+from node.log import EventLog
+from pipeline.clock import wall_ms
+
+DAMAGE = [b"", b"[1, 2", b"\xff\0", b"null", b'["1"]', pytest.param(b"[" * 100_000, id="nested")]
+
+
+def counts(on_damage):
+    return StateFile("counts/*", json_as(list[int]), on_damage, "nothing is counted")
+
+
+@pytest.fixture
+def home(tmp_path):
+    assert main(["--home", str(tmp_path / "home"), "init", "--insecure-plaintext"]) == 0
+    return Home(tmp_path / "home")
+
+
+def alerts_after_20_minutes(home):
+    now = wall_ms()
+    for minutes in (0, 20):
+        check_once(home, now + minutes * MINUTE_MS)
+    return {stored.alert.alert: stored.alert.says for stored in load_alerts(home)}
+
+
+@pytest.mark.parametrize("data", DAMAGE)
+def test_a_damaged_entry_is_left_out_or_refused_and_is_always_named(tmp_path, data):
+    (directory := tmp_path / "counts").mkdir()
+    for name, content in {"bad": data, "good": b"[1]", ".unfinished": b"["}.items():
+        (directory / name).write_bytes(content)
+    assert list(counts(OnDamage.IGNORE).read_all(directory)) == [(directory / "good", [1])]
+    with pytest.raises(DamagedFileError):
+        list(counts(OnDamage.REFUSE).read_all(directory))
+    for on_damage in OnDamage:
+        assert [str(error) for error in counts(on_damage).find_damage(tmp_path)] == [
+            f"{directory}/bad is damaged, so nothing is counted: run `rm {directory}/bad`"
+        ]
+
+
+def test_absent_and_unreadable_are_different_answers(tmp_path, monkeypatch):
+    def deny(_path):
+        raise PermissionError(errno.EACCES, "denied")
+
+    kind, file = counts(OnDamage.REFUSE), tmp_path / "file"
+    assert (kind.read(file), list(kind.read_all(file)), list(kind.find_damage(tmp_path))) == (None, [], [])
+    file.write_text("[]")
+    with pytest.raises(DamagedFileError, match="cannot be read"):
+        list(counts(OnDamage.IGNORE).read_all(file))
+    monkeypatch.setattr(Path, "read_bytes", deny)
+    with pytest.raises(DamagedFileError, match=r"cannot be read.*chmod"):
+        kind.read(file)
+
+
+def test_many_damaged_files_are_counted_and_raise_an_alert(home):
+    (home.alerts / "kept").mkdir(parents=True)
+    for number in range(NAMED_FILES + 3):
+        (home.alerts / "kept" / f"{number}.json").touch()
+    *named, rest = check_state_files(home)
+    assert len(named) == NAMED_FILES
+    assert rest.mend.startswith("3 more files are damaged")
+    assert f"{home.alerts}/kept/0.json" in alerts_after_20_minutes(home)["FileDamaged"]
+
+
+@pytest.mark.parametrize(("name", "alert"), [("config.toml", "SettingsInvalid"), ("vault", "FileDamaged")])
+def test_damaged_settings_or_keys_raise_an_alert(home, name, alert):
+    (home.path / name).write_text("[[")
+    assert alert in alerts_after_20_minutes(home)
+
+
+def test_failed_work_is_reported_everywhere_until_it_succeeds(home):
+    file = home.path / "absent" / "count"
+    with reporting_failure(home.path, "count", "cannot save the count"):
+        file.write_text("1")
+    message = f"cannot save the count ({file}): no such file or directory"
+    assert status_of(home)["failed_work"] == {"count": message}
+    assert [finding.mend for finding in check_failures(home)] == [message]
+    assert alerts_after_20_minutes(home)["WorkFails"] == message
+    file.parent.mkdir()
+    with reporting_failure(home.path, "count", "cannot save the count"):
+        file.write_text("1")
+    assert status_of(home)["failed_work"] == {}
+
+
+def test_a_failure_that_cannot_be_stored_is_logged(tmp_path, capsys):
+    with reporting_failure(tmp_path / "unmounted", "count", "cannot save the count"):
+        raise OSError(errno.EIO, "")
+    assert "cannot save the count: disk I/O error" in capsys.readouterr().err
+    assert not (tmp_path / "unmounted").exists()
+
+
+def test_an_alert_that_cannot_be_stored_or_sent_is_failed_work(home, tmp_path):
+    home.alerts.touch()
+    assert not queue_alert(home, Alert("Test", "text"))
+    assert list(load_failures(home.path)) == ["alerts.queue"]
+    home.alerts.unlink()
+    assert queue_alert(home, Alert("Test", "text"))
+    (target := tmp_path / "alerts.log").mkdir()
+    now = [0]
+    sender = AlertSender(home, "", {"file": AlertFile(str(target))}, EventLog(out=io.StringIO()), lambda: now[0])
+    sender.flush()
+    assert list(load_failures(home.path)) == ["alerts.send"]
+    target.rmdir()
+    now[0] = 3600
+    sender.flush()
+    assert load_failures(home.path) == {}
