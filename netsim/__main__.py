@@ -47,7 +47,7 @@ from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import describe_plan, from_file, recipe
 from node.console import Console
-from node.exits import UNAVAILABLE, UnavailableError, UsageError
+from node.exits import UNAVAILABLE, CommandError, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
@@ -558,10 +558,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 
-    def report_error(sentence: str, code: int) -> None:
-        Console().warn(f"lucid-netsim: {sentence}")
+    def report_error(error: CommandError) -> None:
+        Console().warn(f"lucid-netsim: {error}")
         if "--json" in words:
-            Console(as_json=True).result({"error": sentence, "code": code})
+            Console(as_json=True).result(error.to_json())
 
     def work() -> int:
         args = parser(HANDLERS).parse_args(words)

@@ -16,7 +16,7 @@ from typing import Final
 from node.commands.invocation import Invocation
 from node.commands.options import CommandParser
 from node.console import Console, shell_word
-from node.exits import UsageError
+from node.exits import CommandError, UsageError
 from node.home import data_directory
 from node.runtime import entrypoint, portability
 from node.runtime.checkout import check_environment
@@ -174,9 +174,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     console = Console(as_json="--json" in words)
     other_home: data_directory.Home | None = None
 
-    def report_error(message: str, code: int) -> None:
-        console.warn(f"lucid-node: {message}")
-        console.result({"error": message, "code": code})
+    def report_error(error: CommandError) -> None:
+        console.warn(f"lucid-node: {error}")
+        console.result(error.to_json())
 
     def work() -> int:
         nonlocal other_home
@@ -184,7 +184,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         try:
             invocation = Invocation(_lazy_parser(), words)
         except UsageError as error:
-            report_error(str(error), error.code)
+            report_error(error)
             raise SystemExit(error.code) from None
         console.as_json = invocation.as_json
         home = data_directory.home(invocation.home)

@@ -120,8 +120,8 @@ class IdentifiedError(LucidError):
             error = error.__cause__
         return None, {}
 
-    def to_json(self) -> dict[str, object]:
-        """Return the fields that report this error to another process or to a script."""
+    def fields(self) -> dict[str, object]:
+        """Return the message, and the identifier and values if there are any, as JSON fields."""
         identity = {"error_id": self.error_id, "error_values": self.error_values} if self.error_id else {}
         return {"error": str(self), **identity}
 
@@ -132,8 +132,8 @@ class CommandError(IdentifiedError):
     code: ClassVar[int]
 
     def to_json(self) -> dict[str, object]:
-        """Add the exit code."""
-        return super().to_json() | {"code": self.code}
+        """Return the fields and the exit code, which report this error to another process or to a script."""
+        return self.fields() | {"code": self.code}
 
 
 class UsageError(CommandError):

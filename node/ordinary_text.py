@@ -8,6 +8,8 @@ import re
 import unicodedata
 from typing import Final
 
+from node.exits import ErrorId, IdentifiedError
+
 _OVERRIDES: Final = "\u202a-\u202e\u2066-\u2069"
 CONTROLS: Final = re.compile(f"[\x00-\x1f\x7f-\x9f\u2028\u2029{_OVERRIDES}]")
 """Control characters, line and paragraph separators, and direction embeddings, overrides and isolates."""
@@ -18,6 +20,10 @@ _LINE_BREAKS: Final = re.compile("\r\n|[\u2028\u2029]")
 _BASE_LETTERS: Final = str.maketrans(dict(zip("łøđðħŧıæœ", [*"loddhti", "ae", "oe"], strict=True)))
 """The letters that Unicode does not decompose into a base letter and an accent."""
 _INVISIBLE: Final = re.compile(f"[\u00ad\u061c\u200b-\u200f\u2060\ufe0e\ufe0f\ufeff{_OVERRIDES}]")
+
+
+class InvalidTextError(IdentifiedError, ValueError):
+    """A text is empty or too long, or contains control characters."""
 
 
 def normalise_text(text: str) -> str:
@@ -37,9 +43,13 @@ def validate_text(text: str, *, most: int, least: int = 0) -> str:
     """Return a text of any number of lines, normalised. Raises ValueError."""
     text = normalise_text(text)
     if not least <= len(text) <= most:
-        raise ValueError(f"the text must have {f'{least} to' if least else 'at most'} {most} characters")
+        raise InvalidTextError(
+            f"the text must have {f'{least} to' if least else 'at most'} {most} characters",
+            ErrorId.TEXT_TOO_LONG if len(text) > most else ErrorId.TEXT_EMPTY,
+            count=most,
+        )
     if not is_ordinary_line(text.replace("\n", "")):
-        raise ValueError("the text must not contain control characters")
+        raise InvalidTextError("the text must not contain control characters", ErrorId.TEXT_HAS_CONTROLS)
     return text
 
 

@@ -24,7 +24,7 @@ from node.access.devices import (
 )
 from node.access.prerequisites import check_programs
 from node.appliance.access_units import check_desktop_account
-from node.exits import CheckFailedError, UsageError
+from node.exits import CheckFailedError, ErrorId, UsageError
 from node.home.data_directory import Home
 from node.request_fields import check_field
 from node.sharing.links.link import DeviceLink
@@ -222,7 +222,9 @@ def _check_unused(editor: AccessEditor, device: AccessDevice) -> None:
     if any(
         other.id != device.id and other.name.casefold() == device.name.casefold() for other in editor.record.devices
     ):
-        raise UsageError(f"a device is already called “{device.name}”: choose another name, or revoke it first")
+        raise UsageError(
+            f"a device is already called “{device.name}”: choose another name, or revoke it first", ErrorId.NAME_TAKEN
+        )
 
 
 def _new_password() -> str:

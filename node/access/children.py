@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from node.exits import DONE
+from node.exits import DONE, CommandError
 from node.home.data_directory import Home
 from node.runtime import entrypoint
 from pipeline.child import child
@@ -71,8 +71,8 @@ def run_child(work: Callable[[Home, ParentChannel, Fields], Awaitable[None]]) ->
         trio.run(serve)
         return DONE
 
-    def report(message: str, _code: int) -> None:
-        sock.sendall(json.dumps({"error": message}).encode() + b"\n")
+    def report(error: CommandError) -> None:
+        sock.sendall(json.dumps(error.to_json()).encode() + b"\n")
 
     with sock:
         return entrypoint.run(run, report, [home.path])

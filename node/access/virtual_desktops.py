@@ -9,7 +9,7 @@ from consensus.records import pack
 from node.access.children import start_child
 from node.access.devices import AccessDevice
 from node.access.login_desktop import is_alive
-from node.exits import UnavailableError
+from node.exits import UnavailableError, error_from_json
 from node.home.data_directory import Home
 from pipeline.clock import wall_ms
 
@@ -53,7 +53,8 @@ class VirtualDesktops:
         desktop = self._running[device.id]
         await desktop.has_started.wait()
         if "DISPLAY" not in desktop.reply:
-            raise UnavailableError(desktop.reply.get("error", "the virtual desktop has ended while it was starting"))
+            reply = {"error": "the virtual desktop has ended while it was starting", **desktop.reply}
+            raise error_from_json(reply, UnavailableError)
         return desktop.reply, desktop.since
 
     def end(self, device: str) -> None:

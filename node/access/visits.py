@@ -15,7 +15,7 @@ from node.access.devices import AccessDevice, DesktopChoice
 from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.reports import AccessReports
 from node.access.virtual_desktops import VirtualDesktops
-from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.exits import CheckFailedError, CommandError, UnavailableError, error_from_json
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.net.serving import BACKLOG
@@ -236,5 +236,5 @@ class Visits:
 def _checked(message: Fields) -> str:
     """Return the session that a visit's process has reported. Raises UnavailableError if it reports an error."""
     if "error" in message:
-        raise UnavailableError(message["error"])
+        raise error_from_json(message, UnavailableError)
     return message["session"]

@@ -19,7 +19,7 @@ from node.commands.logged import local_actor, log_job_session
 from node.console import Console
 from node.control.client import ask
 from node.control.server import ControlServer, Request
-from node.exits import CommandError
+from node.exits import CommandError, ErrorId, IdentifiedError
 from node.home.data_directory import Home
 from node.jobs.directory import update_record
 from node.jobs.requests import ConnectJob, ShareJob, job_request
@@ -51,7 +51,7 @@ class JobConsole(Console):
         self._messages = deque[str](maxlen=MESSAGES_KEPT)
         self._message_count = 0
         self.was_stopped = False
-        self.error = ""
+        self.error = IdentifiedError()
 
     def report(self, sentence: str, **data: object) -> None:
         """Keep the facts, or the sentence if there are none."""
@@ -70,17 +70,17 @@ class JobConsole(Console):
             self._status |= {name: value for name, value in data.items() if name in _SERVED}
             if "complete" in data:  # the session is closed
                 self._status["is_ending"] = True
-                self.error = "" if data["complete"] else f"the recording ended early: {data['reason']}"
+                self.error = IdentifiedError("" if data["complete"] else f"the recording ended early: {data['reason']}")
 
     def warn(self, *lines: str) -> None:
         """Keep each line as a warning."""
         with self._lock:
             self._warnings.extend([line for line in lines if line not in self._warnings])
 
-    def fail(self, message: str, _code: int) -> None:
+    def fail(self, error: CommandError) -> None:
         """Keep the error that ended the command. A start that was cancelled is no failure."""
-        if not (self.was_stopped and message == entrypoint.INTERRUPTED):
-            self.error = message
+        if not (self.was_stopped and error.error_id == ErrorId.INTERRUPTED):
+            self.error = error
 
     def start_serving(self) -> None:
         """Serve the job's socket from a thread, since the command runs its own event loop in the main thread."""
@@ -157,7 +157,7 @@ def main(directory: str, job: str) -> int:
         return _run(job_request(order["arguments"]), home, console, secrets)
 
     code = entrypoint.run(quit_as_terminate()(work), console.fail, [home.path])
-    update_record(home.jobs / job, has_ended=True, error=console.error)
+    update_record(home.jobs / job, has_ended=True, **console.error.fields())
     return code
 
 

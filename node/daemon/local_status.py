@@ -8,7 +8,7 @@ from typing import Final, Protocol
 from consensus.ids import SessionId
 from node.control.declaration import NoFields
 from node.control.server import Request
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.health import check_exposure
 from node.health.calls import LeakList, ServiceAddresses, TorSummary
 from node.net.serving import ConnectionServer
@@ -44,7 +44,9 @@ async def list_sessions(progress: SessionProgress, request: Request[SessionsArgu
         session = None if before is None else SessionId(bytes.fromhex(before))
         return {"sessions": await progress.rows(session, limit)}
     except (KeyError, ValueError):
-        raise UsageError("no such session: set before to the ID of the last session you received") from None
+        raise UsageError(
+            "no such session: set before to the ID of the last session you received", ErrorId.SESSION_NOT_FOUND
+        ) from None
 
 
 def service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:

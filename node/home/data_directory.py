@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
-from node.exits import UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.home import mounts, ownership
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, validate
@@ -218,7 +218,7 @@ class Home:
                 f"{self.path} is already a node's data directory: choose another with --home; nothing was changed"
             )
         if (mount := mounts.missing_mount(self.path)) is not None:
-            raise UnavailableError(mounts.unmounted_message(self.path, mount))
+            raise UnavailableError(mounts.unmounted_message(self.path, mount), ErrorId.DIRECTORY_MISSING)
         mount = next(path for path in (self.path, *self.path.parents) if path.exists())
         probe = mount / f".{os.urandom(8).hex()}.tmp"
         try:
@@ -309,7 +309,7 @@ class Home:
             text = self.version.read_text(encoding="utf-8")
         except FileNotFoundError:
             if (mount := mounts.missing_mount(self.path)) is not None:
-                raise UnavailableError(mounts.unmounted_message(self.path, mount)) from None
+                raise UnavailableError(mounts.unmounted_message(self.path, mount), ErrorId.DIRECTORY_MISSING) from None
             raise UnavailableError(
                 self.interrupted_restore()
                 or (

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.exits import UsageError, explain_os_errors
+from node.exits import ErrorId, UsageError, explain_os_errors
 from node.ordinary_text import is_ordinary_line, normalise_text
 from node.value_parsers import line
 from pipeline import durable
@@ -53,7 +53,9 @@ class PeerNames:
         if not _NODE_ID.fullmatch(node):
             raise UsageError("a node ID must be 64 hex digits")
         if not _is_valid(name):
-            raise UsageError(f"a name must be one line of at most {NAME_MAX} characters")
+            raise UsageError(
+                f"a name must be one line of at most {NAME_MAX} characters", ErrorId.NAME_NOT_ONE_LINE, count=NAME_MAX
+            )
         with explain_os_errors(f"{self._folder} cannot be written"):
             if name:
                 self._folder.mkdir(mode=0o700, exist_ok=True)

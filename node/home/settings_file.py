@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from node import value_parsers
-from node.exits import CommandError, UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config, check_onion_services, validate
 from node.home.settings_text import set_values, template
@@ -116,7 +116,10 @@ def _read(home: Home, version: str | None = None) -> bytes:
     except OSError as error:
         raise UnavailableError(f"{home.settings} cannot be read: {reason(error)}") from error
     if version not in {None, _digest(data)}:
-        raise UsageError(f"{home.settings} was changed meanwhile, so nothing was saved: check the values and try again")
+        raise UsageError(
+            f"{home.settings} was changed meanwhile, so nothing was saved: check the values and try again",
+            ErrorId.SETTINGS_CHANGED,
+        )
     return data
 
 

@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, UnavailableError, reason
+from node.exits import CheckFailedError, ErrorId, UnavailableError, reason
 from node.home.data_directory import Home
 from node.jobs.calls import START_JOB, StartJobResult
 from node.jobs.directory import new_job, stored_jobs
@@ -39,7 +39,9 @@ class JobApi:
         command = str(request.args["command"])
         running = [job.command for job in stored_jobs(self._home.jobs) if not job.has_ended]
         if command == RECORD and RECORD in running:
-            raise CheckFailedError("a recording that was started here is still running: stop it first")
+            raise CheckFailedError(
+                "a recording that was started here is still running: stop it first", ErrorId.ALREADY_RECORDING
+            )
         if len(running) >= JOBS_MAX:
             raise CheckFailedError(f"{JOBS_MAX} recordings, shared desktops and visits are running: end one first")
         keys = seal_vault(replace(self._secrets, eras=None), None)

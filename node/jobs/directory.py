@@ -12,12 +12,12 @@ import secrets
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from node.control.client import ask
-from node.exits import CommandError, UnavailableError, UsageError
+from node.exits import CommandError, IdentifiedError, UnavailableError, UsageError
 from node.files.file_lock import file_lock
 from node.home.layout import JOB_RECORD
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
@@ -42,6 +42,8 @@ class Job:
     """The ID of the session that it records. A visit to another desktop has none."""
     has_ended: bool = False
     error: str = ""
+    error_id: str | None = None
+    error_values: Mapping[str, str | int] = field(default_factory=dict)
     answers: bool = False
     is_ending: bool = False
     progress: str = ""
@@ -59,6 +61,11 @@ class Job:
     messages: Sequence[str] = ()
     """The newest events, such as a guest's arrival or chat message."""
     messages_dropped: int = 0
+
+    @property
+    def failure(self) -> IdentifiedError:
+        """The error that ended the job."""
+        return IdentifiedError(self.error, self.error_id, **self.error_values)
 
 
 @contextmanager

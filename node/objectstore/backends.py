@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from node.exits import UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.home import mounts
 from node.net.endpoints import Endpoint
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
@@ -123,9 +123,12 @@ class DirectoryObjectStore:
     def _check(self) -> None:
         """Raise UnavailableError if the directory is missing or unmounted, which would look like an empty store."""
         if (point := mounts.missing_mount(self.root)) is not None:
-            raise UnavailableError(mounts.unmounted_message(self.root, point))
+            raise UnavailableError(mounts.unmounted_message(self.root, point), ErrorId.DIRECTORY_MISSING)
         if not self.root.is_dir():
-            raise UnavailableError(f"there is no directory {self.root}: connect its disk, or create the directory")
+            raise UnavailableError(
+                f"there is no directory {self.root}: connect its disk, or create the directory",
+                ErrorId.DIRECTORY_MISSING,
+            )
 
 
 def warnings_of(store: ObjectStore) -> list[str]:

@@ -5,7 +5,7 @@ import os
 from functools import partial
 
 from node.console import format_time
-from node.exits import CheckFailedError, UnavailableError
+from node.exits import CheckFailedError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.proofs.inputs import open_bundle_file, starts_as_bundle
 from node.sessions.deletions.queries import deletion_of
@@ -30,7 +30,8 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
         deletion = deletion_of(reader, kept.opening.session)
     if deletion is not None:
         raise CheckFailedError(
-            f"this session was deleted at {format_time(deletion.at)}: {deletion.reason or 'no reason was given'}"
+            f"this session was deleted at {format_time(deletion.at)}: {deletion.reason or 'no reason was given'}",
+            ErrorId.SESSION_DELETED,
         )
     opening = kept.opening
     manifest = kept.manifest

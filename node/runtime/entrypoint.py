@@ -15,12 +15,19 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from node.exits import CRASHED, UNAVAILABLE, USAGE, CommandError, reason
+from node.exits import (
+    UNAVAILABLE,
+    CommandError,
+    ErrorId,
+    InternalError,
+    UnavailableError,
+    UsageError,
+    reason,
+)
 from node.runtime.portability import IS_LINUX
 
-ErrorReporter = Callable[[str, int], None]
-"""A callback that reports an error message and the exit code."""
-INTERRUPTED: Final = "interrupted"
+ErrorReporter = Callable[[CommandError], None]
+"""A callback that reports the error that ended the program."""
 STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
 _STOP_SIGNALS: Final = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGBREAK") if hasattr(signal, name)]
@@ -36,38 +43,49 @@ def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] 
             _finish_output()
             raise
         except BaseException as error:
-            message, code = explain(error, folders)
-            if message:
+            failure = as_command_error(error, folders)
+            code = failure.code
+            if str(failure):
                 with suppress(OSError, CommandError):  # if the message cannot be printed, the exit code must suffice
-                    report(message, code)
+                    report(failure)
         return _finish_output() or code
 
 
 def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, int]:
-    """Return the message and the exit code for an exception. A closed pipe, as after `| head`, gets no message."""
+    """Return the message and the exit code for an exception."""
+    failure = as_command_error(error, folders)
+    return str(failure), failure.code
+
+
+def as_command_error(error: BaseException, folders: Sequence[Path] = ()) -> CommandError:
+    """Return the error that reports an exception. A closed pipe, as after `| head`, gets no message."""
     if isinstance(error, BaseExceptionGroup):
         error = error.subgroup(KeyboardInterrupt) or error
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     match error:
         case CommandError():
-            return str(error), error.code
+            return error
         case KeyboardInterrupt():
-            return INTERRUPTED, UNAVAILABLE
+            return UnavailableError("interrupted", ErrorId.INTERRUPTED)
         case BrokenPipeError():
-            return "", UNAVAILABLE
+            return UnavailableError()
         case MemoryError():
-            return reason(OSError(errno.ENOMEM, "")), UNAVAILABLE
+            return UnavailableError(reason(OSError(errno.ENOMEM, "")))
         case EOFError():
-            return "the input ended before an answer was given: type one, or pass it as an option", USAGE
+            return UsageError("the input ended before an answer was given: type one, or pass it as an option")
         case PermissionError() if IS_LINUX and (foreign := _ownership_hint(error, folders)):
-            return foreign, UNAVAILABLE
+            return UnavailableError(foreign)
         case OSError():
-            return f"{error.filename}: {reason(error)}" if error.filename else reason(error), UNAVAILABLE
+            failure = UnavailableError(f"{error.filename}: {reason(error)}" if error.filename else reason(error))
+            failure.__cause__ = error
+            return failure
         case _:
             kind = type(error).__name__
             path = _save_traceback(error, folders)
-            return f"internal error ({kind}): the details are in {path}; please report this bug", CRASHED
+            return InternalError(
+                f"internal error ({kind}): the details are in {path}; please report this bug", ErrorId.INTERNAL_ERROR
+            )
 
 
 def _ownership_hint(error: OSError, folders: Sequence[Path]) -> str:
@@ -113,7 +131,7 @@ def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
     def abandon() -> None:
         # Cleanup is waiting for a thread or a server. Every write is safe against a crash at any point, so exit now.
         with suppress(OSError, CommandError):
-            report(INTERRUPTED, UNAVAILABLE)
+            report(as_command_error(KeyboardInterrupt()))
         os._exit(UNAVAILABLE)
 
     deadline = threading.Timer(STOP_GRACE_S, abandon)

@@ -12,7 +12,7 @@ from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.ordinary_text import fold_accents, fold_text
 
 FOLDING: Final = 2
@@ -171,7 +171,11 @@ class SearchQuery:
 
     def __init__(self, text: str, names: Mapping[str, str]) -> None:
         if len(text) > QUERY_MAX:
-            raise UsageError(f"a search can have at most {QUERY_MAX} characters: use fewer words")
+            raise UsageError(
+                f"a search can have at most {QUERY_MAX} characters: use fewer words",
+                ErrorId.TEXT_TOO_LONG,
+                count=QUERY_MAX,
+            )
         self.words = [term for term in dict.fromkeys(map("".join, _TERM.findall(text))) if fold(term)]
         self._terms = [_parse_term(term, names) for term in self.words]
 

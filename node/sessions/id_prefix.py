@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 
 from consensus.ids import SessionId
-from node.exits import NotFoundError, UsageError
+from node.exits import ErrorId, NotFoundError, UsageError
 from node.store import Key, Store
 
 DIGITS_MIN = 4
@@ -32,7 +32,9 @@ def resolve_prefix(wanted: str, known: Iterable[SessionId], absent: str = "") ->
     """
     matches = [session for session in known if session.hex().startswith(wanted.lower())]
     if not matches:
-        raise NotFoundError(absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them")
+        raise NotFoundError(
+            absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them", ErrorId.SESSION_NOT_FOUND
+        )
     if len(matches) > 1:
         raise UsageError(f"{len(matches)} session IDs start with {wanted}: give more digits")
     return matches[0]

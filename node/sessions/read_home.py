@@ -7,7 +7,7 @@ from itertools import takewhile
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
-from node.exits import CheckFailedError, NotFoundError, UnavailableError, UsageError
+from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError, UsageError
 from node.home.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.records import SessionRecords, load, newest
@@ -25,7 +25,9 @@ def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
         except FileNotFoundError:
             if paths.redo.exists():
                 raise UnavailableError(f"the records are gone from {paths.store}: {RECOVER_HINT}") from None
-            raise NotFoundError(f"nothing was recorded in {paths.root} yet: start with `lucid-node record`") from None
+            raise NotFoundError(
+                f"nothing was recorded in {paths.root} yet: start with `lucid-node record`", ErrorId.SESSION_NOT_FOUND
+            ) from None
         except OSError as error:
             raise UnavailableError(f"{error.strerror or error}: {RECOVER_HINT}") from error
         try:
@@ -50,7 +52,9 @@ def is_outdated(paths: RecordPaths, reader: Reader) -> bool:
 def resolve_session(reader: Reader, wanted: str) -> SessionId:
     """Return the session with an ID prefix of at least 4 digits. Raises UsageError or NotFoundError."""
     if not is_id_prefix(wanted):
-        raise UsageError(f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them")
+        raise UsageError(
+            f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them", ErrorId.SESSION_NOT_FOUND
+        )
     rows = reader.scan(
         "sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),), limit=1 if len(wanted) == 64 else None
     )
@@ -63,7 +67,9 @@ def newest_session(paths: RecordPaths) -> SessionId:
     with open_for_reading(paths) as reader:
         for summary in newest(reader):
             return summary.session
-    raise UnavailableError(f"nothing was recorded in {paths.root} yet: start with `lucid-node record`")
+    raise UnavailableError(
+        f"nothing was recorded in {paths.root} yet: start with `lucid-node record`", ErrorId.SESSION_NOT_FOUND
+    )
 
 
 def records_of(reader: Reader, session: SessionId) -> SessionRecords:
@@ -80,6 +86,7 @@ def closed_session(reader: Reader, session: SessionId) -> SessionRecords:
     if kept.manifest_bytes is None:
         raise UnavailableError(
             f"session {session.hex()} is not closed: it is still being recorded, "
-            "or it was interrupted and `lucid-node recover` closes it"
+            "or it was interrupted and `lucid-node recover` closes it",
+            ErrorId.SESSION_NOT_CLOSED,
         )
     return kept

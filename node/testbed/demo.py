@@ -289,9 +289,9 @@ def main() -> int:
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 
-    def report(sentence: str, code: int) -> None:
-        console.warn(f"lucid: {sentence}")
-        console.result({"error": sentence, "code": code})
+    def report(error: CommandError) -> None:
+        console.warn(f"lucid: {error}")
+        console.result(error.to_json())
 
     return program.run(work, report, [options.root])
 

@@ -423,7 +423,7 @@ def main() -> int:
         except BaseExceptionGroup as errors:
             raise cause(errors) from errors
 
-    return entrypoint.run(run, lambda sentence, _: console.warn(sentence))
+    return entrypoint.run(run, lambda error: console.warn(str(error)))
 
 
 if __name__ == "__main__":

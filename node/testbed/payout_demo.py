@@ -294,7 +294,7 @@ def main() -> int:
         except BaseExceptionGroup as errors:
             raise cause(errors) from errors
 
-    return program.run(run, lambda sentence, _: console.warn(sentence))
+    return program.run(run, lambda error: console.warn(str(error)))
 
 
 if __name__ == "__main__":

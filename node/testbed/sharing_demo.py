@@ -265,7 +265,7 @@ def main() -> int:
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 
-    return entrypoint.run(work, lambda sentence, _code: console.warn(f"lucid: {sentence}"), [RUN])
+    return entrypoint.run(work, lambda error: console.warn(f"lucid: {error}"), [RUN])
 
 
 if __name__ == "__main__":

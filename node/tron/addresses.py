@@ -11,7 +11,7 @@ from hashlib import sha256
 from typing import Final
 
 from consensus.ids import Address
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.value_parsers import has_bad_checksum, line
 
 PREFIX: Final = b"\x41"
@@ -39,12 +39,14 @@ def parse(text: str) -> Address:
     if match := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
         if has_bad_checksum(match[1]):
             raise UsageError(
-                f"{shown} contains a typo, because its capitalisation checksum is wrong: copy the address again"
+                f"{shown} contains a typo, because its capitalisation checksum is wrong: copy the address again",
+                ErrorId.ADDRESS_CHECKSUM,
             )
         return Address(bytes.fromhex(match[1]))
     if not re.fullmatch(f"T[{_DIGITS}]{{33}}", plain):
         raise UsageError(
-            f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}"
+            f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}",
+            ErrorId.TRON_ADDRESS_INVALID,
         )
     number = 0
     for letter in plain:
@@ -53,7 +55,9 @@ def parse(text: str) -> Address:
     body = data[:-_CHECK_BYTES]
     check = data[-_CHECK_BYTES:]
     if body[:1] != PREFIX or _check(body) != check:
-        raise UsageError(f"{shown} contains a typo, because its checksum is wrong: copy the address again")
+        raise UsageError(
+            f"{shown} contains a typo, because its checksum is wrong: copy the address again", ErrorId.ADDRESS_CHECKSUM
+        )
     return Address(body[1:])
 
 

@@ -15,7 +15,7 @@ from nacl.exceptions import RuntimeError as NoMemory
 from consensus.encoding import encode
 from consensus.ids import SessionId
 from consensus.signing import KeyPair
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.wallet.pairing import USUAL, Cost
 from node.wallet.vault import Secrets
 from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
@@ -82,7 +82,7 @@ def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
                 )
             except (CryptoError, ValueError):
                 continue
-    raise CheckFailedError(_WRONG)
+    raise CheckFailedError(_WRONG, ErrorId.PASSPHRASE_WRONG)
 
 
 def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:

@@ -15,7 +15,7 @@ from consensus.ids import NodeId
 from node import value_parsers
 from node.admin_log.unlocked import offer_identity, offered_identity
 from node.console import Console, is_in_background
-from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.exits import CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
 from node.home.data_directory import Home, passphrase_file
 from node.runtime import portability
@@ -97,7 +97,7 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
     elif sys.stdin.isatty():
         phrase = _prompt(f"Passphrase for {purpose}: ")[0]
         if phrase != _prompt("Once more: ")[0]:
-            raise UsageError("the two passphrases differ; nothing was written")
+            raise UsageError("the two passphrases differ; nothing was written", ErrorId.PASSPHRASES_DIFFER)
     else:
         raise UsageError(
             f"{purpose} needs a passphrase: put one in a file and name it with --passphrase-file or "
@@ -109,7 +109,7 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
 def validate_new_passphrase(typed: str, again: str) -> bytes:
     """Validate a new passphrase and its confirmation that were entered elsewhere. Raises UsageError."""
     if (phrase := value_parsers.line(typed).encode()) != value_parsers.line(again).encode():
-        raise UsageError("the two passphrases differ; nothing was written")
+        raise UsageError("the two passphrases differ; nothing was written", ErrorId.PASSPHRASES_DIFFER)
     return long_enough(phrase)
 
 
@@ -119,14 +119,19 @@ def refuse_vault_passphrase(home: Home, phrase: bytes) -> None:
         with suppress(UnavailableError):
             open_vault(vault, phrase)
             raise UsageError(
-                "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
+                "this passphrase unlocks your own key vault: choose a different one to share; nothing was written",
+                ErrorId.PASSPHRASE_REUSED,
             )
 
 
 def long_enough(phrase: bytes) -> bytes:
     """Return a new passphrase, or raise UsageError if it is too short."""
     if len(phrase) < PASSPHRASE_BYTES_MIN:
-        raise UsageError(f"the passphrase is too short: use {PASSPHRASE_BYTES_MIN} characters or more")
+        raise UsageError(
+            f"the passphrase is too short: use {PASSPHRASE_BYTES_MIN} characters or more",
+            ErrorId.PASSPHRASE_TOO_SHORT,
+            count=PASSPHRASE_BYTES_MIN,
+        )
     return phrase
 
 
@@ -227,7 +232,9 @@ def _unlock(
     try:
         return _first_to_open(data, phrases)
     except WrongPassphraseError:
-        raise WrongPassphraseError(f"{tried} is wrong for {what} (or that key file is damaged): {fix}") from None
+        raise WrongPassphraseError(
+            f"{tried} is wrong for {what} (or that key file is damaged): {fix}", ErrorId.PASSPHRASE_WRONG
+        ) from None
 
 
 def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:
@@ -239,7 +246,8 @@ def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:
     if (wanted := memory_of(data)) > 4 * MEMORY_BYTES:
         raise UsageError(
             f"decrypting this file would need {wanted >> 20} MB of memory, so it is not a key export of lucid-node: "
-            "choose another file"
+            "choose another file",
+            ErrorId.KEY_EXPORT_INVALID,
         )
     if not needs_passphrase(data):
         return None, open_vault(data, None)

@@ -27,7 +27,7 @@ from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Address, SessionId, keccak256
 from consensus.records import Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair
-from node.exits import UnavailableError, UsageError
+from node.exits import ErrorId, UnavailableError, UsageError
 from pipeline.sealing.seal import expand, extract
 
 OPS: Final = 3
@@ -223,7 +223,8 @@ def _parse(data: bytes) -> _Vault:
     except MalformedError as error:
         raise UsageError(
             f"this is not a key vault or key export, or it is damaged ({error}): check that it is the right file, "
-            "or use an intact copy made with `lucid-node keys export --out FILE`"
+            "or use an intact copy made with `lucid-node keys export --out FILE`",
+            ErrorId.KEY_EXPORT_INVALID,
         ) from error
     known = {PLAINTEXT: (0, 0), ARGON2ID: (16, 24)}
     if vault.kdf not in known or known[vault.kdf] != (len(vault.salt), len(vault.nonce)):
@@ -245,7 +246,9 @@ def open_vault(data: bytes, passphrase: bytes | None) -> Secrets:
                 vault.sealed, vault.associated(), vault.nonce, _key(vault, passphrase)
             )
         except CryptoError:
-            raise WrongPassphraseError("the passphrase is wrong, or the key file is damaged: try again") from None
+            raise WrongPassphraseError(
+                "the passphrase is wrong, or the key file is damaged: try again", ErrorId.PASSPHRASE_WRONG
+            ) from None
     try:
         return _read(plain)
     except MalformedError as error:

@@ -18,7 +18,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final, TypedDict
 
-from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, reason
 from node.wallet.sign_in_factors import (
     STEP_S,
     code_digits,
@@ -109,7 +109,8 @@ class Accounts:
         if (self._folder / "accounts" / name).exists():
             raise UsageError(
                 f"account {name} already exists: choose another name, "
-                f"or remove it first with `lucid-node web account remove {name}`"
+                f"or remove it first with `lucid-node web account remove {name}`",
+                ErrorId.NAME_TAKEN,
             )
         return name
 
@@ -118,7 +119,8 @@ class Accounts:
         if not _TOTP_SECRET.fullmatch(secret) or not matching_steps(secret, code, self._now()):
             raise UsageError(
                 "the code from the new entry in the authenticator app is wrong: "
-                "scan the QR code, check the device's clock, and enter the code that it shows now"
+                "scan the QR code, check the device's clock, and enter the code that it shows now",
+                ErrorId.TOTP_SETUP_WRONG,
             )
 
     def enrol(self, name: str, role: str, passphrase: bytes, secret: str, code: str) -> None:
@@ -131,7 +133,9 @@ class Accounts:
         """Replace an account's passphrase and end its logins. Raises CheckFailedError."""
         record = self._with_passphrase(name, current)
         if record is None:
-            raise CheckFailedError("the current passphrase is wrong: nothing was changed")
+            raise CheckFailedError(
+                "the current passphrase is wrong: nothing was changed", ErrorId.CURRENT_PASSPHRASE_WRONG
+            )
         self._write("accounts", name, record | {"passphrase": hash_passphrase(new)})
         self._forget("logins", name)
 
@@ -197,7 +201,8 @@ class Accounts:
                     return self.login_for(record["name"])
                 return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
         raise CheckFailedError(
-            "this link was already used or is over 15 minutes old: create another with `lucid-node web link`"
+            "this link was already used or is over 15 minutes old: create another with `lucid-node web link`",
+            ErrorId.SIGN_IN_LINK_EXPIRED,
         )
 
     def link_proof(self, session: str) -> str:
@@ -208,7 +213,9 @@ class Accounts:
         """Return the session that a proof link belongs to. Raises CheckFailedError."""
         record = self._read("proofs", _digest(link))
         if record is None or record["until"] <= self._now():
-            raise CheckFailedError("this link is over a week old or was revoked: ask its sender for a new one")
+            raise CheckFailedError(
+                "this link is over a week old or was revoked: ask its sender for a new one", ErrorId.WATCH_LINK_EXPIRED
+            )
         return str(record["session"])
 
     def proof_links(self, session: str) -> list[str]:
@@ -245,7 +252,9 @@ class Accounts:
         if record is None or not (
             self._consume_code(name, record["secret"], code) or self._consume_recovery_code(name, code)
         ):
-            raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
+            raise CheckFailedError(
+                "wrong name, passphrase or TOTP code; each code works only once", ErrorId.SIGN_IN_WRONG
+            )
         return record
 
     def _with_passphrase(self, name: str, passphrase: bytes) -> StoredCredential | None:
@@ -261,11 +270,13 @@ class Accounts:
         if record is None:
             raise CheckFailedError(
                 "this action requires a TOTP code, and therefore an account: "
-                "create one under Settings, or with `lucid-node web account add NAME`"
+                "create one under Settings, or with `lucid-node web account add NAME`",
+                ErrorId.ACCOUNT_REQUIRED,
             )
         if not self._consume_code(visitor.name, record["secret"], code):
             raise CheckFailedError(
-                "this TOTP code is wrong or was already used: enter the next code that your app shows"
+                "this TOTP code is wrong or was already used: enter the next code that your app shows",
+                ErrorId.TOTP_WRONG,
             )
 
     @property
@@ -298,7 +309,9 @@ class Accounts:
         """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
         name = _validate_name(name)
         if any(record["name"] == name for _, record in self._entries("tokens")):
-            raise UsageError(f"token {name} already exists: choose another name, or revoke it first")
+            raise UsageError(
+                f"token {name} already exists: choose another name, or revoke it first", ErrorId.NAME_TAKEN
+            )
         return name
 
     def revoke(self, name: str) -> None:
@@ -385,7 +398,8 @@ def _validate_name(name: str) -> str:
     if not NAME.fullmatch(name):
         raise UsageError(
             f"{name!r} is not a valid name: use 1 to 32 characters from a-z, 0-9, dot, dash and underscore, "
-            "starting with a letter or digit"
+            "starting with a letter or digit",
+            ErrorId.NAME_INVALID,
         )
     return name
 

@@ -22,7 +22,7 @@ from fastapi.security import HTTPBearer
 from node.alerts.state import load_health_state
 from node.call_catalog import CALLS
 from node.control.declaration import DaemonCall, HttpRoute, NoFields
-from node.exits import CheckFailedError, UsageError
+from node.exits import CheckFailedError, ErrorId, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home
@@ -172,7 +172,9 @@ def _matching_rows(home: Home, wanted: Selection, before: str) -> list[SessionRo
         with open_for_reading(home.records) as reader:
             opening = reader.get("sessions", (bytes.fromhex(before),)) if _SESSION_ID.fullmatch(before) else None
         if opening is None:
-            raise UsageError("no such session: set before to the `next` of the previous page")
+            raise UsageError(
+                "no such session: set before to the `next` of the previous page", ErrorId.SESSION_NOT_FOUND
+            )
         wanted = replace(wanted, before=(opened_at(opening), before))
     rows = list_sessions(LocalSessions.of(home), wanted).rows
     fields = SessionRow.__annotations__

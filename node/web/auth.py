@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 import trio
 from fastapi import Depends, Request
 
-from node.exits import CheckFailedError, CommandError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, UsageError
 from node.tor.onion import SUFFIX
 from node.web.accounts import Accounts, Scope, Visitor
 
@@ -42,7 +42,9 @@ class RateLimitError(CommandError):
 
     def __init__(self, wait_s: float, sentence: str = "") -> None:
         self.wait_s = math.ceil(wait_s)
-        super().__init__(sentence or f"too many requests: retry in {self.wait_s} s")
+        super().__init__(
+            sentence or f"too many requests: retry in {self.wait_s} s", ErrorId.RATE_LIMITED, seconds=self.wait_s
+        )
 
 
 class RequestRateLimiter:
@@ -156,7 +158,9 @@ async def visitor(request: Request) -> Visitor:
     if visitor.csrf and request.method not in {"GET", "HEAD"}:
         brought = request.headers.get("x-csrf") or (await form(request))["csrf"]
         if not hmac.compare_digest(brought.encode(), visitor.csrf.encode()):
-            raise CheckFailedError("this form came from another site or from an earlier login: reload the page")
+            raise CheckFailedError(
+                "this form came from another site or from an earlier login: reload the page", ErrorId.FORM_OUTDATED
+            )
     request.state.visitor = visitor
     return visitor
 
@@ -171,7 +175,9 @@ def needs(scope: Scope) -> Any:
     async def check(request: Request, who: Authenticated) -> None:
         await request.state.on_scope_check(request, scope, who)  # see node.web.request_log
         if scope not in who.scopes:
-            raise MissingScopeError(f"this requires the scope {scope}, which you do not have")
+            raise MissingScopeError(
+                f"this requires the scope {scope}, which you do not have", ErrorId.SCOPE_MISSING, scope=scope
+            )
 
     return Depends(check)
 

@@ -23,7 +23,7 @@ from starlette.types import ASGIApp, Message, Receive, Send
 from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.web.accounts import NAME, Scope, Visitor
 from node.web.auth import RateLimitError, RequestRateLimiter, bearer_token, form, identify
 from node.web.forms.refusals import refusals_of
@@ -291,7 +291,8 @@ class _LoggedRequest:
             return await trio.to_thread.run_sync(self._log.append if is_required else self._log.try_append, event)
         except OSError as error:
             raise UnavailableError(
-                f"nothing was done, because the administrative log cannot be written: {reason(error)}"
+                f"nothing was done, because the administrative log cannot be written: {reason(error)}",
+                ErrorId.LOG_UNWRITABLE,
             ) from error
 
     async def _event(self, who: Visitor | None, outcome: str) -> AdminEvent:

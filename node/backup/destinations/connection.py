@@ -1,12 +1,13 @@
 """Opening a backup destination, and testing whether it can hold backups."""
 
+import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import disks, mounts
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
@@ -50,13 +51,16 @@ def destination_warnings(store: ObjectStore, data_directory: Path) -> list[str]:
 def create_directory(directory: Path) -> None:
     """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
     if (point := mounts.missing_mount(directory)) is not None:
-        raise UnavailableError(mounts.unmounted_message(directory, point))
+        raise UnavailableError(mounts.unmounted_message(directory, point), ErrorId.DIRECTORY_MISSING)
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
     except FileNotFoundError:
-        raise UsageError(f"there is no directory {directory.parent}: connect its disk, or check the path") from None
+        raise UsageError(
+            f"there is no directory {directory.parent}: connect its disk, or check the path", ErrorId.DIRECTORY_MISSING
+        ) from None
     except OSError as error:
-        raise UnavailableError(f"cannot create {directory}: {reason(error)}") from error
+        error_id = ErrorId.DIRECTORY_UNWRITABLE if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS} else None
+        raise UnavailableError(f"cannot create {directory}: {reason(error)}", error_id) from error
 
 
 def probe_destination(store: ObjectStore, *, append_only: bool) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 from blake3 import blake3
 
 from node.backup.destinations.repository import READ_ATTEMPTS, SnapshotSeries
-from node.exits import UnavailableError, UsageError
+from node.exits import ErrorId, UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.passphrases import passphrase_of
@@ -93,7 +93,8 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
     phrase: bytes | None = None
     failure: Exception = UsageError(
         f"no backup with a key vault was found at {store.title}: check the path and that its disk is mounted; "
-        "to open the backup of a node that had no passphrase, give its exported keys with --keys"
+        "to open the backup of a node that had no passphrase, give its exported keys with --keys",
+        ErrorId.BACKUP_NOT_FOUND,
     )
     if wanted and not vault_names(store, wanted) and vault_names(store):
         raise UsageError(

@@ -9,7 +9,7 @@ import trio
 
 from node.commands.desktop.record_terminal import RecordTerminal
 from node.console import Console
-from node.exits import DONE, NO, UnavailableError, UsageError
+from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.jobs import at_login
 from node.runtime import entrypoint
@@ -42,16 +42,16 @@ def run_at_login(choice: str, request: RecordRequest, passphrase_file: str | Non
 
 def _record_or_report(request: RecordRequest, passphrase_file: str | None, home: Home, console: Console) -> int:
     """Record this login. Nobody reads the output, so any failure, even a crash, also goes to `report_failure`."""
-    failures = list[str]()
+    failures = list[CommandError]()
 
-    def fail(message: str, code: int) -> None:
-        failures.append(message)
-        console.warn(f"lucid-node: {message}")
-        console.result({"error": message, "code": code})
+    def fail(error: CommandError) -> None:
+        failures.append(error)
+        console.warn(f"lucid-node: {error}")
+        console.result(error.to_json())
 
     code = entrypoint.run(partial(_record, request, passphrase_file, home, console), fail, [home.path])
-    if failures and failures[0] != entrypoint.INTERRUPTED:
-        trio.run(at_login.report_failure, home, failures[0])
+    if failures and failures[0].error_id != ErrorId.INTERRUPTED:
+        trio.run(at_login.report_failure, home, str(failures[0]))
     return code
 
 

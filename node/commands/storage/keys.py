@@ -11,7 +11,7 @@ from node.appliance import recovery
 from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, shell_word
 from node.control.client import answers
-from node.exits import DONE, NO, UnavailableError, UsageError
+from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home, passphrase_file
 from node.sessions.keys.key_export import (
@@ -103,7 +103,8 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not is_vault(data):
         raise UsageError(
             f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` "
-            "wrote"
+            "wrote",
+            ErrorId.KEY_EXPORT_INVALID,
         )
     if args.update:
         return _update_keys(args, home, console, data)

@@ -11,7 +11,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import ErrorId, UnavailableError, UsageError
 from node.ordinary_text import is_ordinary_line, normalise_text
 from node.sessions import calls
 from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
@@ -67,7 +67,11 @@ class DeletionApi:
     async def _delete_all(self, named: Sequence[str], reason: str, *, old_copies: bool) -> list[calls.DeleteResult]:
         reason = normalise_text(reason)
         if len(reason) > REASON_MAX or not is_ordinary_line(reason):
-            raise UsageError(f"the reason must be one line of at most {REASON_MAX} characters")
+            raise UsageError(
+                f"the reason must be one line of at most {REASON_MAX} characters",
+                ErrorId.REASON_NOT_ONE_LINE,
+                count=REASON_MAX,
+            )
         try:
             sessions = [SessionId(bytes.fromhex(name)) for name in named]
             for session in sessions[1:]:  # a hold that was placed since the preview stops all of them

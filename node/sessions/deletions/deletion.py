@@ -20,7 +20,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
-from node.exits import CheckFailedError, NotFoundError, UnavailableError
+from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError
 from node.sessions.deletions.cleanup import DeletionCleanup
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.deletions.wakeup import announce_deletion
@@ -74,7 +74,10 @@ class SessionDeleter:
         if done is None:
             await self._refuse_held(entry)
             if is_recording(self.library.journals.of(session)):
-                raise UnavailableError(f"session {session.hex()[:12]} is being recorded: stop its recorder first")
+                raise UnavailableError(
+                    f"session {session.hex()[:12]} is being recorded: stop its recorder first",
+                    ErrorId.SESSION_RECORDING,
+                )
         here = [chunk.size for chunk in kept.chunks if self.library.chunks.has(chunk.file)]
         earlier_deletion = None if done is None else read_deletion(done)
         return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), earlier_deletion)
@@ -86,7 +89,8 @@ class SessionDeleter:
             short = entry.session.hex()[:12]
             raise CheckFailedError(
                 f"session {short} is on legal hold{whose} and cannot be deleted: "
-                f"`lucid-node hold {short} --release` ends the hold"
+                f"`lucid-node hold {short} --release` ends the hold",
+                ErrorId.SESSION_ON_HOLD,
             )
 
     async def delete(self, session: SessionId, cause: Cause, reason: str = "") -> Deletion:

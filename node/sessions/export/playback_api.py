@@ -3,7 +3,7 @@
 from consensus.ids import SessionId
 from consensus.records import unpack
 from node.control.server import ControlServer, Request
-from node.exits import NotFoundError, UsageError
+from node.exits import ErrorId, NotFoundError, UsageError
 from node.sessions.keys import key_calls
 from node.store import Store
 from node.wallet.vault import Secrets
@@ -27,6 +27,6 @@ class PlaybackKeyApi:
         except ValueError as error:
             raise UsageError("a session ID must be 64 hex digits") from error
         if (row := await self._store.get("sessions", (session,))) is None:
-            raise NotFoundError("this data directory has no such session")
+            raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
         opening = unpack(Opening, unpack(Signed, row).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}

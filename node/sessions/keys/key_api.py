@@ -12,7 +12,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
-from node.exits import NotFoundError, UnavailableError, UsageError
+from node.exits import ErrorId, NotFoundError, UnavailableError, UsageError
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.keys import key_calls
 from node.sessions.keys.key_export import check_export, export
@@ -67,7 +67,7 @@ class KeyApi:
         except ValueError as error:
             raise UsageError("a session ID must be 64 hex digits") from error
         if (kept := await load_one(opened.store, session)) is None:
-            raise NotFoundError("this data directory has no such session")
+            raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
 
         def signed() -> bytes:
             refuse_vault_passphrase(opened.home, phrase)
@@ -93,7 +93,10 @@ class KeyApi:
             with os.fdopen(fd, "rb") as file:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
-                raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
+                raise UsageError(
+                    f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes",
+                    ErrorId.KEY_EXPORT_INVALID,
+                )
             drill = check_export(
                 opened.home, name, open_typed(data, phrase)[1], opened.secrets, kept(), is_key_missing=is_key_missing
             )

@@ -25,4 +25,4 @@ async def _serve(*words: str) -> NoReturn:
 
 
 if __name__ == "__main__":
-    sys.exit(entrypoint.run(lambda: trio.run(_serve, *sys.argv[1:]), lambda sentence, _: sys.exit(sentence)))
+    sys.exit(entrypoint.run(lambda: trio.run(_serve, *sys.argv[1:]), lambda error: sys.exit(str(error))))

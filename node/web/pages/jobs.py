@@ -7,7 +7,7 @@ import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.exits import CheckFailedError, UsageError
+from node.exits import CheckFailedError, ErrorId, UsageError
 from node.home.data_directory import Home, display
 from node.jobs.calls import START_JOB
 from node.jobs.directory import dismiss_job, stop_job
@@ -103,7 +103,8 @@ async def _refuse_if_guests_have_control(ask: DaemonClient) -> None:
     for desk in (await ask(DESKS))["desks"]:
         if desk.get("display") == display() and any(CONTROL & {*guest["rights"]} for guest in listed_guests(desk)):
             raise CheckFailedError(
-                "a guest can use your keyboard or mouse, and could have sent this form: revoke these permissions first"
+                "a guest can use your keyboard or mouse, and could have sent this form: revoke these permissions first",
+                ErrorId.GUEST_HAS_CONTROL,
             )
 
 

@@ -13,7 +13,7 @@ from fastapi.responses import Response
 
 from consensus.ids import Network
 from consensus.records import unpack
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.home.data_directory import Home
 from node.network_spec.membership import network_of
 from node.sessions.read_home import open_for_reading, records_of
@@ -156,7 +156,9 @@ def save_policy(home: Home, sent: Mapping[str, str]) -> None:
         home.policies.mkdir(mode=0o700, exist_ok=True)
         durable.create(path, data, 0o600)
     except FileExistsError:
-        raise UsageError(f"policy {path.name.removesuffix(SUFFIX)} already exists: choose another name") from None
+        raise UsageError(
+            f"policy {path.name.removesuffix(SUFFIX)} already exists: choose another name", ErrorId.NAME_TAKEN
+        ) from None
     except OSError as error:
         raise UnavailableError(f"cannot write {path}: {reason(error)}") from error
 

@@ -20,7 +20,7 @@ from typing import Final
 
 from consensus.ids import SessionId
 from node.control.client import ask
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.export.playback import Recording
@@ -217,7 +217,10 @@ class Recordings:
             if deletion_of(reader, session) is not None:
                 for key in [key for key in self._held if key[0] == session]:
                     del self._held[key]
-                raise CheckFailedError("this session was deleted: its signed records remain, but the recording is gone")
+                raise CheckFailedError(
+                    "this session was deleted: its signed records remain, but the recording is gone",
+                    ErrorId.SESSION_DELETED,
+                )
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
@@ -242,7 +245,9 @@ class Recordings:
             gaps = tuple(gap for row in rows for gap in row.gaps)
             ended = None
         if not any(chunk.stream is opening.streams[0] for chunk in chunks):
-            raise UnavailableError("no chunk of this session is sealed yet: try again in five minutes")
+            raise UnavailableError(
+                "no chunk of this session is sealed yet: try again in five minutes", ErrorId.SESSION_NOT_SEALED
+            )
         secret = session_secret(self._home, opening.session)
         repair = partial(repair_session, LocalSessions.of(self._home), opening.session)
         recording = Recording(
@@ -255,7 +260,8 @@ class Recordings:
         if not is_video:
             raise CheckFailedError(
                 "this session contains raw data, not video: write it to a file with `lucid-node extract SESSION --out "
-                "FILE`"
+                "FILE`",
+                ErrorId.SESSION_NOT_VIDEO,
             )
         return PlayableRecording(recording, part, [one.key.hex() for one in manifest.participants] if manifest else ())
 

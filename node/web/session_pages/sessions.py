@@ -9,7 +9,7 @@ from typing import Final, TypedDict
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.home.data_directory import Home
 from node.ordinary_text import fold_text
 from node.sessions.index.lookup_client import annotations_of
@@ -81,7 +81,7 @@ def selection(first: str, last: str, search: str, states: Sequence[str], *, held
     with about_field("to"):
         end = _period(last)[1] if last else None
     if end is not None and end <= begin:
-        raise UsageError("the range of dates ends before it starts: exchange the two dates")
+        raise UsageError("the range of dates ends before it starts: exchange the two dates", ErrorId.DATES_REVERSED)
     return Selection(
         begin=begin,
         end=end,

@@ -11,7 +11,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from consensus.ids import SessionId
-from node.exits import CommandError, NotFoundError
+from node.exits import CommandError, ErrorId, NotFoundError
 from node.home.data_directory import Home
 from node.home.layout import remove_tree
 from node.sessions.deletions.queries import DELETIONS, deletion_of
@@ -53,7 +53,7 @@ class Thumbnails:
                         remove_tree(folder)
             session = resolve_session(reader, name)
             if deletion_of(reader, session) is not None:
-                raise NotFoundError("this session was deleted, and its thumbnail with it")
+                raise NotFoundError("this session was deleted, and its thumbnail with it", ErrorId.SESSION_DELETED)
             return session
 
     def stored(self, session: SessionId) -> bytes | None:

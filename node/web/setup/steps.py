@@ -5,7 +5,7 @@ from dataclasses import replace
 from enum import StrEnum
 
 from node.backup.restore_target import check_target
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.keys.key_export import check_export, export
 from node.wallet.new_home import create_home
@@ -60,16 +60,22 @@ class SetupSteps:
     def check_backup(self, data: bytes, typed: str) -> None:
         """Check that a saved file and the passphrase restore the keys, and record that as a restore test."""
         if not is_vault(data):
-            raise UsageError("this file is not a key backup: choose the file that you downloaded")
+            raise UsageError(
+                "this file is not a key backup: choose the file that you downloaded", ErrorId.KEY_EXPORT_INVALID
+            )
         try:
             _, exported = open_typed(data, typed)
         except WrongPassphraseError:
             raise CheckFailedError(
-                "the passphrase does not open this file: enter the passphrase that you have just chosen"
+                "the passphrase does not open this file: enter the passphrase that you have just chosen",
+                ErrorId.PASSPHRASE_WRONG,
             ) from None
         _, secrets = self._new_keys()
         if replace(exported, eras=None) != replace(secrets, eras=None):
-            raise CheckFailedError("this file holds other keys: download the backup again and choose the new file")
+            raise CheckFailedError(
+                "this file holds other keys: download the backup again and choose the new file",
+                ErrorId.KEY_EXPORT_MISMATCH,
+            )
         if faults := check_export(self.home, "uploaded", exported, secrets, ()).faults:
             raise CheckFailedError(f"{faults[0]}: download the backup again")
         self.step = SetupStep.ACCOUNT
@@ -91,7 +97,7 @@ class SetupSteps:
         try:
             phrase, _ = open_typed(vault_bytes(self.home), typed)
         except WrongPassphraseError:
-            raise CheckFailedError("this passphrase is wrong: try again") from None
+            raise CheckFailedError("this passphrase is wrong: try again", ErrorId.PASSPHRASE_WRONG) from None
         self._start(phrase)
 
     def may_restore(self) -> bool:
