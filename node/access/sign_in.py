@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.ids import Millis, NodeId
 from node.access.devices import REFUSALS, AccessDevice, AccessRecord, Factor, device_state, editing
 from node.access.reports import AccessReports
@@ -32,8 +33,7 @@ DELAY_MAX_S: Final = 3600
 
 def delay_s(failures: int) -> int:
     """Return how long a device must wait after this many failures in a row."""
-    doublings = min(failures - FREE_ATTEMPTS, DELAY_MAX_S.bit_length())
-    return 0 if doublings < 0 else min(DELAY_MAX_S, DELAY_FIRST_S << doublings)
+    return 0 if failures < FREE_ATTEMPTS else doubled(DELAY_FIRST_S, DELAY_MAX_S, failures - FREE_ATTEMPTS)
 
 
 class SignInGuard:

@@ -8,6 +8,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.ids import Millis
 from node.alerts import StoredAlert, load_alerts, prune_alerts, store_alert
 from node.alerts.channels import AlertChannel, channels_of
@@ -42,7 +43,7 @@ class AlertSender:
         self._channels = channels
         self._log = log
         self._now = now
-        self._pauses = dict[str, float]()
+        self._pauses = dict[str, RetryDelays]()
         self._next = dict[str, float]()
         self._errors = dict[str, str]()
         self._sent = set[tuple[Path, str]]()
@@ -70,7 +71,7 @@ class AlertSender:
                 channel.send([stored.alert for stored in part], self._node)
             except CommandError as error:
                 self._errors[name] = f"alerts cannot be sent to the {name}: {error}"
-                pause = self._pauses[name] = min(2 * self._pauses.get(name, PAUSE_S / 2), PAUSE_MOST_S)
+                pause = self._pauses.setdefault(name, RetryDelays(PAUSE_S, PAUSE_MOST_S)).next()
                 self._next[name] = self._now() + pause
                 self._log.warning(
                     "alerts.wait", channel=name, count=len(lacking), reason=str(error), again_s=int(pause)

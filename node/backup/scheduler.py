@@ -20,6 +20,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.ids import Millis
 from node.backup.calls import ErasureRow
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
@@ -109,7 +110,7 @@ class BackupScheduler:
         """Apply deletions from any source to the backups, until cancelled."""
         applied = 0
         retry_at = math.inf
-        delay = ERASE_RETRY_S
+        delays = RetryDelays(ERASE_RETRY_S, RETRY_MS / 1000)
         while True:
             if count_deletions() == applied:
                 with trio.move_on_at(retry_at):
@@ -117,7 +118,7 @@ class BackupScheduler:
             await trio.sleep(ERASE_DELAY_S)
             if (count := count_deletions()) == applied and trio.current_time() < retry_at:
                 continue
-            delay = min(2 * delay, RETRY_MS / 1000) if count == applied else ERASE_RETRY_S
+            delay = delays.next(restart=count != applied)
             applied = count
             try:
                 async with self._running:

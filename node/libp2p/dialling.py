@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.ids import NodeId
 from node.libp2p.connection import NoiseStream, agree_on_yamux
 from node.net.limits import SwarmLimits
@@ -47,7 +48,7 @@ class Backoff:
         """Return whether a peer is still in backoff at trio time `now`. An untried address in `known` overrides it."""
         if (entry := self._failed.get(peer)) is None:
             return False
-        wait = min(self._limits.backoff_most_ms, self._limits.backoff_ms << min(entry.failures - 1, 30)) / 1000
+        wait = doubled(self._limits.backoff_ms, self._limits.backoff_most_ms, entry.failures - 1) / 1000
         return now < entry.last + wait * entry.jitter and entry.tried.issuperset(known)
 
     def rests(self, peer: NodeId, now: float, known: Iterable[bytes], *, is_alone: bool) -> bool:

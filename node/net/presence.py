@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.calendar import Timeline, interim_seed
 from consensus.ids import Millis, Network, NodeId
 from node.net.addresses import AddressBook
@@ -115,7 +116,7 @@ class Presence:
             self._book.set_signed(item.author, advert.addresses if advert is not None else ())
 
     async def _keep_listed(self) -> None:
-        twin_pause_s = TWIN_MS / 1000
+        twin_delays = RetryDelays(TWIN_MS / 1000, TWIN_S)
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
@@ -124,8 +125,7 @@ class Presence:
             expiry = self._peer.logs.expiry_after(self._host.clock.now(), LogName.DIRECTORY, LIFE_MS)
             await self._host.request(Append(LogName.DIRECTORY, write_advert(self._advert), expiry))
             if self.has_twin:
-                await trio.sleep(twin_pause_s)
-                twin_pause_s = min(2 * twin_pause_s, TWIN_S)
+                await trio.sleep(twin_delays.next())
             with trio.move_on_after(RENEWED_MS / 1000):
                 await self._changed.wait()
             self._changed.set()

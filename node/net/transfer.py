@@ -17,6 +17,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
@@ -255,7 +256,7 @@ async def fetch(
     Raises PeerRejectedError if a retry would not help. Exceptions from `put` propagate.
     """
     at = have
-    pause = PAUSE_S[0]
+    delays = RetryDelays(*PAUSE_S)
     while at < what.size:
         before = at
         try:
@@ -264,5 +265,5 @@ async def fetch(
                     await put(at, piece)
                     at += len(piece)
         except PeerUnreachableError:
-            pause = PAUSE_S[0] if at > before else min(2 * pause, PAUSE_S[1])
+            pause = delays.next(restart=at > before)
             await trio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - spreads retries, no secret

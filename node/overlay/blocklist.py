@@ -11,6 +11,7 @@ Memory: one entry per peer, up to peers_max. Beyond that, the oldest ban is evic
 from collections import OrderedDict
 from dataclasses import dataclass
 
+from consensus.backoff import doubled
 from consensus.ids import Millis, NodeId
 
 
@@ -43,7 +44,7 @@ class Blocklist:
         if now < end:
             return end
         forgotten = not length or end + limits.forget_ms <= now
-        length = limits.first_ms if forgotten else min(2 * length, limits.longest_ms)
+        length = limits.first_ms if forgotten else doubled(length, limits.longest_ms)
         self._blocks.pop(peer, None)
         while len(self._blocks) >= limits.peers_max:
             self._blocks.popitem(last=False)

@@ -15,6 +15,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from node.log import EventLog, error_location
 from node.runtime.entrypoint import explain
 from pipeline.stores import NoSpaceError
@@ -39,7 +40,7 @@ class TaskSupervisor:
 
         An error before `is_up` returns true is raised instead, because a restart would fail in the same way.
         """
-        pause = PAUSE_S
+        delays = RetryDelays(PAUSE_S, PAUSE_MAX_S)
         while True:
             began = trio.current_time()
             try:
@@ -56,10 +57,7 @@ class TaskSupervisor:
                 raise cancelled from None
             else:
                 return
-            if trio.current_time() - began > PAUSE_MAX_S:
-                pause = PAUSE_S
-            await trio.sleep(pause)
-            pause = min(2 * pause, PAUSE_MAX_S)
+            await trio.sleep(delays.next(restart=trio.current_time() - began > PAUSE_MAX_S))
 
     def _record_failure(self, part: str, error: Exception) -> None:
         self.failures[part] += 1

@@ -9,12 +9,14 @@ runs in parallel. A refresh queries one HSDir, whereas NEWNYM would affect every
 """
 
 import itertools
+import math
 import secrets
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 
 import trio
 
+from consensus.backoff import RetryDelays
 from node.net.endpoints import Endpoint
 from node.net.nursery import bare_nursery
 from node.tor.interface import TorLimits
@@ -81,7 +83,7 @@ class OnionDialer:
             if won or (failed and not running):
                 nursery.cancel_scope.cancel()
 
-        pause = self._limits.slow_s
+        delays = RetryDelays(self._limits.slow_s, math.inf)
         try:
             async with bare_nursery() as nursery:
                 while True:
@@ -89,8 +91,7 @@ class OnionDialer:
                         replaced.cancel()
                     running.append(trio.CancelScope())
                     nursery.start_soon(attempt, running[-1])
-                    await trio.sleep(min(pause, max(0, deadline - trio.current_time())))
-                    pause *= 2
+                    await trio.sleep(min(delays.next(), max(0, deadline - trio.current_time())))
                     if trio.current_time() + self._limits.slow_s >= deadline:
                         break
                     await self._renew(onion)

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import connect, format_endpoint
 from node.tor.dials import OnionDialer
@@ -91,7 +92,7 @@ class ExternalTor:
         while True:
             self._doubt = trio.Event()
             failed = 0 if await self._probe() else failed + 1
-            pause = min(limits.retry_first_s * 2 ** min(failed, 10), limits.reprobe_s) if failed else limits.probe_s
+            pause = doubled(limits.retry_first_s, limits.reprobe_s, failed) if failed else limits.probe_s
             with trio.move_on_after(pause):
                 await self._doubt.wait()
 

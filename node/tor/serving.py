@@ -21,6 +21,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
 from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl, TorUnresponsiveError
@@ -198,7 +199,7 @@ class HostedOnions:
                 except (NotPublishedError, TorCommandError) as error:
                     self._judge(f"publish {onion}", str(error))
                     await trio.sleep(pause)
-                    pause = min(2 * pause, self._limits.retry_last_s)
+                    pause = doubled(pause, self._limits.retry_last_s)
                     continue
                 pause = self._limits.retry_first_s
                 served.published.set()

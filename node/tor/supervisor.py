@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays, doubled
 from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import bare_nursery
 from node.tor.control import (
@@ -150,7 +151,7 @@ class SupervisedTor:
 
     async def supervise(self) -> None:
         """Keep a control connection to tor until cancelled. Raises TorOutdatedError, which reconnecting cannot fix."""
-        pause = self._limits.retry_first_s
+        delays = RetryDelays(self._limits.retry_first_s, self._limits.retry_last_s)
         while True:
             self._progress = -1
             try:
@@ -165,10 +166,7 @@ class SupervisedTor:
                 else:
                     self._set_state(TorState.DOWN, str(error))
             self._wrong.clear()
-            if self._progress == 100:
-                pause = self._limits.retry_first_s
-            await trio.sleep(pause)
-            pause = min(2 * pause, self._limits.retry_last_s)
+            await trio.sleep(delays.next(restart=self._progress == 100))
 
     async def _run_session(self) -> None:
         if self._process is not None and (exit_reason := await self._process.ensure_running()):
@@ -289,7 +287,7 @@ class SupervisedTor:
         if cut_off and is_connecting:  # these connections date from after the last reset, and may merely be slow
             if trio.current_time() - self._reset_at < self._limits.reconnect_s * self._patience:
                 return
-            self._patience = min(2 * self._patience, _PATIENCE_MOST)
+            self._patience = doubled(self._patience, _PATIENCE_MOST)
         self._reset_at = trio.current_time()
         await control.command("SETCONF DisableNetwork=1")
         await control.command("SETCONF DisableNetwork=0")

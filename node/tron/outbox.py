@@ -21,6 +21,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Digest
@@ -204,7 +205,7 @@ class TronOutbox:
             pending = await self.settle(OVERDUE_POLLS * self.look_s)
             with trio.move_on_after(polls * self.look_s if pending else math.inf):
                 await self._wake.wait()
-            polls = 1 if self._wake.is_set() else min(2 * polls, SLOWEST_POLLS)
+            polls = 1 if self._wake.is_set() else doubled(polls, SLOWEST_POLLS)
 
     async def settle(self, overdue_s: float = 0.0) -> int:
         """Broadcast new transactions, poll the others, and resend overdue ones; return how many are still pending."""

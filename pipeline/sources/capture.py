@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.channels import send_promptly
@@ -261,7 +262,7 @@ async def capture(
     command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_view_arguments(shown))
     command += ["--baseline"] if encoder.is_baseline else []
     command += ["--live"] if shown.is_live else []
-    backoff = BACKOFF_S[0]
+    delays = RetryDelays(*BACKOFF_S)
     failing = trio.current_time()
     while True:
         sent = outlet.sent
@@ -273,16 +274,14 @@ async def capture(
             break
         if outlet.sent > sent:
             # Count from now, not from the last frame: the whole machine may have been frozen since then.
-            backoff = BACKOFF_S[0]
             failing = trio.current_time()
         since_when, most = (outlet.seen, bounds.away_s) if outlet.away else (failing, bounds.failing_s)
         if trio.current_time() - since_when >= most:
             await outlet.close()
             raise CaptureLostError(f"there is no picture of {display} any more: {reason}")
-        with trio.move_on_after(backoff):
+        with trio.move_on_after(delays.next(restart=outlet.sent > sent)):
             await stop.wait()
             break
-        backoff = min(2 * backoff, BACKOFF_S[1])
     await outlet.close()
 
 

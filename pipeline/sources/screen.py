@@ -23,6 +23,7 @@ from typing import Final
 
 import av
 
+from consensus.backoff import RetryDelays
 from pipeline.sources.encoding.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
@@ -199,7 +200,7 @@ class ScreenCapture:
 
     def run(self) -> None:
         """Capture until the parent requests exit. Failures are reported and retried."""
-        wait = BACKOFF_S[0]
+        delays = RetryDelays(*BACKOFF_S)
         while not self._wishes.stopped:
             before = self._at
             try:
@@ -208,8 +209,7 @@ class ScreenCapture:
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # If the server is already known to be gone, keep the original reason.
                 self._report_gap(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
-                wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
-                self._wishes.wait(wait)
+                self._wishes.wait(delays.next(restart=self._at > before))
 
     def _watch_across_resizes(self, view: ScreenSource) -> None:
         """Capture like `_watch`. A grab that fails because the screen has just shrunk is not a gap."""

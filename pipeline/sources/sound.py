@@ -22,6 +22,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import child
@@ -259,14 +260,13 @@ async def listen(
     yet running, a gap is recorded and the connection is retried.
     """
     out = _SoundSender(send, now, since, count)
-    wait = RETRY_S[0]
+    delays = RetryDelays(*RETRY_S)
     while True:
         begun = trio.current_time()
         out.lost = await _run(command(address, source), partial(_forward_frames, out=out, stop=stop), stop) or out.lost
         if stop.is_set():
             break
-        wait = RETRY_S[0] if trio.current_time() - begun > RETRY_S[1] else min(2 * wait, RETRY_S[1])
-        with trio.move_on_after(wait):
+        with trio.move_on_after(delays.next(restart=trio.current_time() - begun > RETRY_S[1])):
             await stop.wait()
     await out.close()
 

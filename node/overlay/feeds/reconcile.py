@@ -30,6 +30,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from consensus.backoff import doubled
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
@@ -261,7 +262,7 @@ class Reconciler:
         limits = self._limits
         delay = limits.interval_ms
         if self._failures:
-            delay = min(delay, limits.retry_ms << min(self._failures - 1, 16))
+            delay = doubled(limits.retry_ms, delay, self._failures - 1)
         elif len(self.compared) < limits.compared and not self._partners.keys() <= self.compared.keys():
             delay = min(delay, limits.retry_ms)
         return SetTimer(ROUND, Millis(now + delay * 3 // 4 + self._rng.randrange(delay // 2 + 1)))

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, TypeAlias
 
+from consensus.backoff import doubled
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS, REVEALED, next_holder, opening_range
@@ -157,7 +158,7 @@ class PlacementJobs:
         """Return whether failed placements are due to be retried. Each retry is reported only once."""
         if now < self._retry_at:
             return False
-        self._retry_at, self._retry_ms = NEVER, 2 * self._retry_ms
+        self._retry_at, self._retry_ms = NEVER, doubled(self._retry_ms, self._limits.epoch_ms)
         return True
 
     def take_unplaced(self) -> list[Digest]:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
@@ -324,13 +325,13 @@ class PayoutSender:
 
     async def run(self) -> None:
         """Send unfinished and queued batches until cancelled."""
-        again_s = RETRY_S
+        delays = RetryDelays(RETRY_S, SLOWEST_RETRY_S)
         while True:
+            again_s = delays.next(restart=self._stirred.is_set())
             self._stirred = trio.Event()
             is_over = all([await self._resume(file) for file in self._unfinished_batches()])
             with trio.move_on_after(math.inf if is_over else again_s):
                 await self._stirred.wait()
-            again_s = RETRY_S if self._stirred.is_set() else min(2 * again_s, SLOWEST_RETRY_S)
 
     async def _resume(self, file: batch.BatchFile) -> bool:
         """Continue a stored batch, unless a command does; return False if it must be tried again."""

@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from consensus.backoff import doubled
 from consensus.ids import NodeId
 from node.log import EventLog
 from node.net.host import Host
@@ -114,4 +115,4 @@ class IndexSync:
             self._changed |= incomplete
             with trio.move_on_after(pause_s if incomplete else float("inf")):
                 await self._learned.wait()
-            pause_s = min(2 * pause_s, RENEW_S) if incomplete else RETRY_S
+            pause_s = doubled(pause_s, RENEW_S) if incomplete else RETRY_S

@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.encoding import MalformedError
 from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, NodeId, SessionId
@@ -131,7 +132,7 @@ class Restoration:
         """Restore records until cancelled; the host is running."""
         await self.reader.retry_unreadable()
         probes = 0 if self._inventory.totals.owned else PROBED
-        pause_s = self._look_s
+        delays = RetryDelays(self._look_s, 3600)
         retry_at = 0.0
         known = (0, 0, 0, 0)
         while True:
@@ -144,7 +145,7 @@ class Restoration:
             if self._is_work_left() or self.survey.adopted > known[0]:
                 state = self._state()
                 if state != known or trio.current_time() >= retry_at:
-                    pause_s = self._look_s if state != known else min(2 * pause_s, 3600)
+                    pause_s = delays.next(restart=state != known)
                     with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
                         await self.restore_records(RestoreProgress())
                     retry_at = trio.current_time() + pause_s

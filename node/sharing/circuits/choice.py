@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from consensus.backoff import doubled
+
 Key = TypeVar("Key", bound=Hashable)
 
 TICK_MS: Final = 100
@@ -179,5 +181,5 @@ class CircuitChoice(Generic[Key]):
         count = len(self._records) + self._dialling
         if self._dials < CANDIDATES:
             return count < OPEN_MAX
-        pause = (REPLACE_MS if count > 1 else REPLACE_LAST_SPARE_MS) * 2 ** min(self._failures, DOUBLINGS)
+        pause = doubled(REPLACE_MS if count > 1 else REPLACE_LAST_SPARE_MS, inf, min(self._failures, DOUBLINGS))
         return count < KEPT and now - self._dialled_at >= pause

@@ -33,6 +33,7 @@ from Xlib import X, error
 from Xlib.ext import record
 from Xlib.protocol import rq
 
+from consensus.backoff import doubled
 from consensus.ids import Millis
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, key_class
 from pipeline.sources.activity.audit_wayland import note_unobserved
@@ -106,7 +107,7 @@ async def audit(
         if connections is None:
             connections = await _reconnect(display, stop, wait)
             begun = trio.current_time()
-            wait = min(2 * wait, RETRY_S[1])
+            wait = doubled(wait, RETRY_S[1])
             continue
         reason = await _listen(connections, hearing, stop, titles=scope)
         if not stop.is_set():
