@@ -30,7 +30,7 @@ def counts(on_damage):
 
 @pytest.fixture
 def home(tmp_path):
-    assert main(["--home", str(tmp_path / "home"), "init", "--insecure-plaintext"]) == 0
+    assert main(["--home", str(tmp_path / "home"), "init", "--insecure-plaintext-keys"]) == 0
     return Home(tmp_path / "home")
 
 
