@@ -52,11 +52,11 @@ node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_te
 node.backup -> node.backup.destinations: cache destination digests inventory known=cache listing locks repository
     series=repository snapshots vaults workers
 node.backup -> node.objectstore: places=backends s3
-node.chain -> node.chain: admission_work=registration_pow bls_precompiles=deferred_imports contract_facts=oracle_updates
-    following=follower news=session_events onsystem=contract_calls pairings=deferred_imports session_calls=engine
+node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates
+    following=follower news=session_events onsystem=contract_calls session_calls=engine
     showing=oracle_updates wanted=outbox_rows
 node.chain -> node.chain.execution: accounts evm genesis index receipts spelling=rlp_limits transactions
-    verbs=worker_protocol view
+    bls_precompiles=evm deferred_imports=evm pairings=evm verbs=worker_protocol view
 node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=proofs ethereum_traces=traces ethereum_views=views
     rpc=server
 node.chain -> node.chain.voting: governance governance_api governance_calls governed_parameters holders=token_holders
