@@ -63,6 +63,18 @@ def commands(page: str) -> Iterator[Command]:
             yield from (Command("", text, marker, None) for text in re.findall(_COMMAND, block[3]))
 
 
+def recipe(page: str, heading: str, test_file: str) -> list[str]:
+    """Return the commands of a section that are marked as tested by a file.
+
+    A long test calls this on import, so that the default run notices when the section moves.
+    """
+    section = (ROOT / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    test = Path(test_file).relative_to(ROOT).as_posix()
+    lines = [command.text for command in commands(section) if test in command.marker.split()]
+    assert lines, f'{page} has no section "{heading}" with commands that are tested by {test}'
+    return lines
+
+
 def matches(shown: str, real: str) -> bool:
     """Return whether shown output equals real output, ignoring IDs, numbers, sizes and spacing."""
     pattern = "".join("(?:.*\n)*" if line == OMITTED else f"{re.escape(line)}\n" for line in _normalize(shown))

@@ -1,4 +1,4 @@
-"""The recipes of docs/reference/access.md under real systemd, visited by Firefox through a private Tor network."""
+"""The recipes of docs/guide/06-unattended-access.md under systemd, visited by Firefox over a private Tor network."""
 
 import json
 import re
@@ -20,12 +20,17 @@ from node.wallet.sign_in_factors import code_at
 from pipeline.clock import wall_ms
 from tests.reservations import free_display
 from tests.system.booted import ROOT, USER, booted
-from tests.system.manual import commands
+from tests.system.manual import recipe
 from tests.system.test_link_viewer import LIVE, TorWindow
 from tests.system.waiting import awaited
 from tests.windowed import REAL_FOCUS, windowed
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(900)]
+
+GUIDE = "docs/guide/06-unattended-access.md"
+OWN_MACHINE = recipe(GUIDE, "Your own machine", __file__)
+CONTRACTOR = recipe(GUIDE, "A contractor on a server", __file__)
+RELATIVE = recipe(GUIDE, "A relative whom you help often", __file__)
 
 HOME = f"/home/{USER}/.lucid"
 PHRASE = f"/home/{USER}/phrase"
@@ -89,10 +94,8 @@ class Server:
         output = await self.run(*AS_OWNER, sys.executable, "-P", "-m", "node", *words, "--json", check=check)
         return json.loads(output.splitlines()[-1])
 
-    async def follow_recipe(self, heading):
-        """Run the commands that name this test in a section of the manual. Return the link and the second factor."""
-        section = (ROOT / "docs/reference/access.md").read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
-        lines = [command.text for command in commands(section) if command.marker.endswith(Path(__file__).name)]
+    async def follow_recipe(self, lines):
+        """Run commands of the manual. Return the link and the second factor."""
         output = await self.run("sh", "-euc", "\n".join([OWNERS_SHELL, *lines]))
         assert f"Unattended access runs as {USER}, now and after each boot." in output
         return re.search(r"http://\S+", output)[0], re.search(r"shown only now: (\S+)", output)[1]
@@ -178,7 +181,7 @@ async def tor_browser(private_tor):
 
 
 async def test_own_machine_is_reached_after_a_reboot_and_keeps_its_windows(server, private_tor):
-    link, password = await server.follow_recipe("Your own machine")
+    link, password = await server.follow_recipe(OWN_MACHINE)
     alerts = []
     async with (
         open_control(private_tor.controls[1]) as control,
@@ -221,7 +224,7 @@ async def test_own_machine_is_reached_after_a_reboot_and_keeps_its_windows(serve
 
 
 async def test_contractor_works_under_another_account_until_revoked(server, private_tor):
-    link, secret = await server.follow_recipe("A contractor on a server")
+    link, secret = await server.follow_recipe(CONTRACTOR)
     server.reboot()
     steps = [0]
 
@@ -274,7 +277,7 @@ async def test_contractor_works_under_another_account_until_revoked(server, priv
 
 
 async def test_relative_is_helped_only_while_logged_in(server, private_tor):
-    link, password = await server.follow_recipe("A relative whom you help often")
+    link, password = await server.follow_recipe(RELATIVE)
     either = await server.lucid("access", "add", "either", "--desktop", "either")
     display = f":{free_display()}"
     session = f"Xvfb {display} -nolisten tcp & until xdpyinfo; do sleep 0.2; done; openbox --startup 'xterm -maximized'"
@@ -307,7 +310,7 @@ async def test_nobody_gets_in_while_the_disk_is_full(server, private_tor):
     # The file system takes memory only for what is written, so it can have the size that a recording asks for.
     disk = f'mount -t tmpfs -o size=4g,mode=700,uid={USER},gid={USER} disk {HOME}; printf %s "$1" >{HOME}/torrc'
     await server.run("sh", "-euc", f"{disk}; chown {USER}: {HOME}/torrc", "sh", private_tor.torrc)
-    link, password = await server.follow_recipe("Your own machine")
+    link, password = await server.follow_recipe(OWN_MACHINE)
     async with tor_browser(private_tor) as guest:
         await server.published()
         await server.run("mount", "-o", "remount,size=32m", HOME)
