@@ -14,7 +14,7 @@ from typing import Final, Generic, TypeVar
 
 from consensus.errors import LucidError
 from node.console import shell_word
-from node.exits import UnavailableError, reason
+from node.exits import USAGE, UnavailableError, UsageError, reason
 
 Content_co = TypeVar("Content_co", covariant=True)
 
@@ -37,6 +37,12 @@ class DamagedFileError(UnavailableError):
     """A state file, or its directory, exists but cannot be used."""
 
 
+class DamagedConfigurationError(DamagedFileError, UsageError):
+    """Damage that has the exit code of a configuration error, because starting again cannot help."""
+
+    code = USAGE
+
+
 @dataclass(frozen=True, slots=True)
 class StateFile(Generic[Content_co]):
     """The declaration of one kind of state file."""
@@ -48,6 +54,10 @@ class StateFile(Generic[Content_co]):
     effect: str
     """The consequence for the user, which follows "FILE is damaged, so"."""
     remedy: str = "run `rm {file}`"
+    error_type: type[DamagedFileError] = DamagedFileError
+    """The error for content that the parser rejects."""
+    bytes_max: int | None = None
+    """How much is read at most. For files that root reads, and that their owner could make endless."""
 
     def read(self, file: Path) -> Content_co | None:
         """Return a file's content, or None if it is absent. Damage raises DamagedFileError only with REFUSE."""
@@ -61,7 +71,8 @@ class StateFile(Generic[Content_co]):
     def read_strictly(self, file: Path) -> Content_co | None:
         """Return a file's content, or None if it is absent. Raise DamagedFileError for any damage."""
         try:
-            data = file.read_bytes()
+            with file.open("rb") as opened:
+                data = opened.read(self.bytes_max)
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -69,7 +80,7 @@ class StateFile(Generic[Content_co]):
         try:
             return self.parse(data)
         except _MALFORMED as error:
-            raise DamagedFileError(f"{file} is damaged, so {self.effect}: {self._remedy(file)}") from error
+            raise self.error_type(f"{file} is damaged, so {self.effect}: {self._remedy(file)}") from error
 
     def read_all(self, directory: Path) -> Iterator[tuple[Path, Content_co]]:
         """Yield each file of this kind in a directory with its content, by name.
