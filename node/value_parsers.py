@@ -8,7 +8,6 @@ import os
 import re
 import unicodedata
 from argparse import ArgumentTypeError
-from base64 import b32decode
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -30,23 +29,6 @@ InvalidValueError = ArgumentTypeError
 """The parsers' error, for callers that have no command line."""
 
 
-def compact(text: str) -> str:
-    """Return a text in lower case, without the spaces, line breaks and quote marks that an email adds."""
-    return "".join(text.replace(">", " ").split()).lower()
-
-
-def decode_base32(prefix: str, text: str, most: int) -> bytes:
-    """Decode the base32 text after a prefix, even if an email wrapped or quoted it.
-
-    Raise ValueError if the text is invalid or longer than `most` characters.
-    """
-    letters = compact(text)
-    if not letters.startswith(prefix) or len(letters) > most:
-        raise ValueError(f"the text does not start with {prefix}, or is too long")
-    coded = letters.removeprefix(prefix).upper().encode("ascii")
-    return b32decode(coded + b"=" * (-len(coded) % 8))
-
-
 def decode_text(data: bytes) -> str:
     """Decode a text file in UTF-8 or UTF-16, with or without a byte order mark, or else raise ValueError."""
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
@@ -61,6 +43,14 @@ def decode_text(data: bytes) -> str:
             raise ValueError(f"it is neither UTF-8 nor UTF-16 (byte {error.start}): save it as UTF-8") from error
         return wide
     return (_decode_utf16(data) or text) if _CONTROL.search(text) else text
+
+
+def decode_message(data: bytes) -> str:
+    """Decode a file that contains a link or a code. These are ASCII, so the words around them may have any encoding."""
+    try:
+        return decode_text(data)
+    except ValueError:
+        return data.decode("latin-1")
 
 
 def _decode_utf16(data: bytes) -> str | None:

@@ -24,7 +24,7 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.host import Host
 from node.overlay.consensus.agreement import SetPool
-from node.value_parsers import decode_base32
+from node.pasted_text import decode_code
 
 PREFIX: Final = "lucid-pool:"
 CHECK_BYTES: Final = 8
@@ -39,8 +39,8 @@ def write_code(terms: PoolRegistration, network: Network) -> str:
 def read_code(code: str, network: Network) -> PoolRegistration:
     """Return the terms in a code. Raise UsageError if it is damaged or if they are unsafe."""
     try:
-        whole = decode_base32(PREFIX, code, 2 * POOL_BYTES_MAX)
-    except ValueError:
+        whole = decode_code(PREFIX, code, 2 * POOL_BYTES_MAX, CHECK_BYTES)
+    except MalformedError:
         whole = b""
     data = whole[:-CHECK_BYTES]
     if whole[-CHECK_BYTES:] != digest("pool code", network, data)[:CHECK_BYTES]:

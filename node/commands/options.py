@@ -21,6 +21,8 @@ CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 _FromArguments = Callable[[argparse.Namespace], str | None]
 GLOBAL_OPTIONS: Final = "global options"
 SESSION_HELP: Final = "a session ID, a unique prefix of one, or `last` for the newest session"
+_PASTED: Final = ("LINK|FILE", "FILE|TEXT", "LINK", "INVITATION", "CODE")
+"""The metavars of the arguments that take a link or a code."""
 _TERM_COLUMNS: Final = 26
 _PAGE_COLUMNS: Final = 120
 
@@ -189,15 +191,16 @@ class CommandParser(argparse.ArgumentParser):
 
     def _join_wrapped_link(self, parsed: argparse.Namespace, extra: Sequence[str]) -> bool:
         """Append extra arguments to an invitation if they are the rest of it, and return whether they were."""
-        name = next((action.dest for action in self._actions if action.metavar == "LINK|FILE"), None)
-        if name is None or not getattr(parsed, name) or any(word.startswith("-") for word in extra):
+        names = [action.dest for action in self._actions if action.metavar in _PASTED and getattr(parsed, action.dest)]
+        if not names or any(word.startswith("-") for word in extra):
             return False
-        from node.joining.link import is_wrapped_link  # most commands do not need the network code that it loads
+        from node.commands.wrapped_arguments import is_wrapped  # most commands do not need the code that it loads
 
-        words = [getattr(parsed, name), *extra]
-        if is_wrapped := is_wrapped_link(words):
-            setattr(parsed, name, "".join(words))
-        return is_wrapped
+        for name in names:
+            if is_wrapped(words := [getattr(parsed, name), *extra]):
+                setattr(parsed, name, "".join(words))
+                return True
+        return False
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Normalise an argument according to its metavar (FILE, SESSION, …) before its `type` converts it."""

@@ -53,7 +53,7 @@ def job_request(args: Mapping[str, object]) -> RecordRequest | ShareJob | Connec
     except ValueError as error:
         raise UsageError(str(error)) from error
     if command == CONNECT:
-        text = str(args.get("invitation", "")).strip().removeprefix("lucid-node connect ")
+        text = str(args.get("invitation", ""))
         return ConnectJob(read_target(text), ConnectRequest(**values))
     area = str(args.get("area", "screen"))
     values |= _area(command, area, line(_without_null(area, str(args.get("area_name", "")))))

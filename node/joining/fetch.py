@@ -15,17 +15,19 @@ from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.joining.enrolment import FetchedNetwork
-from node.joining.link import JoinLink, has_link, is_usable, read_link
+from node.joining.link import JoinLink, has_link, is_usable, pasted_network, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
 from node.net.contacts import HOUR_MS, MemberContact, with_invited
 from node.net.loopback import Loopback
 from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.membership import joined_network, parse_network_file
-from node.network_spec.network_file import FILE_BYTES_MAX, Carrier, combine, open_terms
+from node.network_spec.network_file import FILE_BYTES_MAX, QR_PREFIX, Carrier, combine, open_terms
+from node.pasted_text import has_prefix
 from node.tor.dials import OnionDialer
 from node.tor.socks import DialFailedError
 from node.tor.transport import parse_multiaddr
+from node.value_parsers import decode_message
 from pipeline.clock import wall_ms
 
 TOR_ATTEMPTS: Final = 10
@@ -42,10 +44,12 @@ Report = Callable[[str], None]
 
 
 def find_network(source: str, home: Home, report: Report) -> FetchedNetwork:
-    """Return the network that a command's argument names: a link, a file that contains one, or a network file.
+    """Return the network that a command's argument names: a link, QR text, a file with either, or a network file.
 
     Raises UsageError or UnavailableError.
     """
+    if not os.path.lexists(source) and has_prefix(QR_PREFIX, source):
+        return network_from(pasted_network(source), "this", home, report)
     if not os.path.lexists(source) and (has_link(source) or _DAMAGED_LINK.fullmatch(source)):
         return fetch_network(read_link(source), home, report)
     return network_from(read_input(Path(source), FILE_BYTES_MAX, "network file"), source, home, report)
@@ -56,7 +60,10 @@ def network_from(data: bytes, name: str, home: Home, report: Report) -> FetchedN
     try:
         return FetchedNetwork(*parse_network_file(data, name))
     except UsageError:
-        if not has_link(text := data.decode(errors="replace")):
+        text = decode_message(data)
+        if has_prefix(QR_PREFIX, text):
+            return FetchedNetwork(*parse_network_file(pasted_network(text), name))
+        if not has_link(text):
             raise
     return fetch_network(read_link(text), home, report)
 

@@ -10,7 +10,6 @@ BLAKE3 hash of the bytes before it. The format cannot express a host name or an 
 The link does not embed the network file, which would make it three times as long and could be an outdated revision.
 """
 
-import re
 from base64 import b32decode, b32encode
 from collections.abc import Sequence
 from contextlib import suppress
@@ -21,18 +20,16 @@ from blake3 import blake3
 
 from node.exits import UsageError
 from node.net import loopback
-from node.network_spec.network_file import Carrier
+from node.network_spec.network_file import QR_PREFIX, Carrier
+from node.pasted_text import find_code, has_prefix
 from node.tor.onion import BadOnionError, address_of
 from node.tor.transport import multiaddr, parse_multiaddr
-from node.value_parsers import compact
 
 PREFIX: Final = "lucid-join:"
 NETWORK_BYTES: Final = 20
 MEMBERS_MAX: Final = 3
 _CHECKSUM_BYTES: Final = 4
 _MEMBER_BYTES: Final[dict[int, int]] = {Carrier.TOR: 34, Carrier.LOOPBACK: 2}
-_LINK: Final = re.compile(rf"{PREFIX}([a-z0-9]*)")
-_BARE_LINK: Final = re.compile(r"""["'<]*([a-z2-7]{40}[a-z0-9]*)["'.]*""")
 _TYPO: Final = "the invitation contains a typo (its checksum does not match): copy it again"
 
 
@@ -70,11 +67,15 @@ def is_wrapped_link(words: Sequence[str]) -> bool:
 
 def _letters(text: str) -> str | None:
     """Return the text after the prefix. A double click selects a link without its prefix, so that may be missing."""
-    joined = compact(text)
-    if match := _LINK.search(joined):
-        return match[1]
-    bare = _BARE_LINK.fullmatch(joined)
-    return bare[1] if bare and b32decode(bare[1][:8].upper())[1] in _MEMBER_BYTES else None
+    letters = find_code(PREFIX, text)
+    if letters is None or has_prefix(PREFIX, text):
+        return letters
+    return letters if b32decode(letters[:8].upper())[1] in _MEMBER_BYTES else None
+
+
+def pasted_network(text: str) -> bytes:
+    """Return a pasted link, or the text of a network's QR code, as the contents of a file. Raises UsageError."""
+    return text.encode(errors="replace") if has_prefix(QR_PREFIX, text) else read_link(text).text().encode()
 
 
 def read_link(text: str) -> JoinLink:

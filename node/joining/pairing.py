@@ -21,7 +21,7 @@ from node.ordinary_text import is_ordinary_line, normalise_text
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.store.index import NAME_MAX
-from node.value_parsers import decode_text
+from node.value_parsers import decode_message
 from node.wallet import pairing
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
@@ -98,16 +98,14 @@ def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]
     """Decrypt an offer, given as its file name or its text. Raises CommandError."""
     file = None if pairing.is_text(source) else Path(source)
     try:
-        text = source if file is None else decode_text(read_input(file, 4 * pairing.TEXT_CHARACTERS_MAX, "offer"))
+        text = source if file is None else decode_message(read_input(file, 4 * pairing.TEXT_CHARACTERS_MAX, "offer"))
     except UnavailableError as error:
         raise UnavailableError(f"{error}; an offer is deleted after its first use") from error
-    except ValueError:
-        raise UsageError(
-            f"{source} is not a pairing offer: create one with `lucid-node pair offer --out FILE`"
-        ) from None
     name = _name(device_name)
     sealed = pairing.read(text)
     offer = pairing.unseal(sealed, ask_code(), wall_ms())
+    if not pairing.is_only_offer(text, sealed):
+        file = None  # deleting it would destroy the rest of an email or a note
     return OpenedOffer(file, sealed.offer, offer, name, _network(offer.network))
 
 

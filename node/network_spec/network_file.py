@@ -31,6 +31,8 @@ from consensus.records import Added, Between, Most, Size, from_value, pack, unpa
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
+from node.pasted_text import decode_base32, decode_code, has_prefix
+from node.value_parsers import line
 from pipeline.proofs.manifest import Signed
 
 if TYPE_CHECKING:
@@ -40,7 +42,6 @@ HEADER: Final = "lucid-network 1"
 HEADER_2: Final = "lucid-network 2"
 _HEADERS: Final = {RULES_1: HEADER, RULES_2: HEADER_2, RULES_3: "lucid-network 3"}
 _LETTERS: Final = re.compile("[A-Z2-7]+")
-_DIGITS: Final = str.maketrans("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567", "0123456789abcdefghijklmnopqrstuv")
 QR_PREFIX: Final = "LUCID-NETWORK:1:"
 """The prefix of the base32 text in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
 
@@ -502,36 +503,25 @@ def write_file(signed: Signed, comments: Sequence[str]) -> str:
     body = b32encode(pack(signed)).decode().rstrip("=")
     lines = [body[at : at + 64] for at in range(0, len(body), 64)]
     header = _HEADERS[_read(signed.body).newest_rules]
-    return "\n".join([header, *(f"# {line}" for line in comments), *lines, ""])
+    return "\n".join([header, *(f"# {comment}" for comment in comments), *lines, ""])
 
 
 def read_file(text: str) -> Signed:
     """Parse the text of a network file or its QR code, without verifying the signature. Raises MalformedError."""
     if len(text) > FILE_BYTES_MAX:
         raise MalformedError(f"a network file has {FILE_BYTES_MAX} bytes at most")
-    if text.strip().upper().startswith(QR_PREFIX):
-        return unpack(Signed, _from_base32("".join(text.upper().split()).removeprefix(QR_PREFIX)))
     # Accept text copied from an email: quoted, surrounded by other text, and with comments wrapped over two lines.
-    rows = [row.strip("> \t\u00a0") for row in text.splitlines()]
+    rows = [(row if row.isascii() else line(row)).strip("> \t") for row in text.splitlines()]
     start = next((at for at, row in enumerate(rows) if row in _HEADERS.values()), None)
+    if start is None and has_prefix(QR_PREFIX, text):
+        return unpack(Signed, decode_code(QR_PREFIX, text, FILE_BYTES_MAX))
     if start is None:
         raise MalformedError(f"its first line is not “{'” or “'.join(_HEADERS.values())}”")
     groups = groupby(filter(None, rows[start + 1 :]), key=lambda row: _LETTERS.fullmatch(row) is not None)
     runs = ("".join(run) for is_base32, run in groups if is_base32)
-    return unpack(Signed, _from_base32(max(runs, key=len, default="")))
+    return unpack(Signed, decode_base32(max(runs, key=len, default="").lower()))
 
 
 def qr_text(signed: Signed) -> str:
     """Return the text of the network file's QR code."""
     return QR_PREFIX + b32encode(pack(signed)).decode().rstrip("=")
-
-
-def _from_base32(text: str) -> bytes:
-    """Decode with `int`: `b32decode` is a loop in Python, too slow for a large file that is read many times."""
-    size, spare_bits = divmod(5 * len(text), 8)
-    if spare_bits >= 5 or (text and not _LETTERS.fullmatch(text)):
-        raise MalformedError("its body is not base32: it was damaged in transit")
-    number = int("0" + text.translate(_DIGITS), 32)
-    if number % (1 << spare_bits):
-        raise MalformedError("its body is not canonical base32: it was damaged in transit")
-    return (number >> spare_bits).to_bytes(size, "big")

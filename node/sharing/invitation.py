@@ -14,10 +14,12 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from node.exits import UsageError
-from node.value_parsers import decode_base32
+from node.pasted_text import decode_code
 
 PREFIX: Final = "lucid-visit:"
 TEXT_CHARACTERS_MAX: Final = 4_096
+MESSAGE_BYTES_MAX: Final = 1 << 20
+"""The size limit of a file that contains a link or an invitation, such as a saved email."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +39,10 @@ class Invitation:
 
 
 def read(text: str) -> Invitation:
-    """Parse an invitation, even if an email wrapped or quoted it. Raises UsageError if there is none."""
+    """Find the invitation in a pasted text. Raises UsageError if there is none."""
     try:
-        return unpack(Invitation, decode_base32(PREFIX, text, TEXT_CHARACTERS_MAX))
-    except (ValueError, MalformedError):
+        return unpack(Invitation, decode_code(PREFIX, text, TEXT_CHARACTERS_MAX))
+    except MalformedError:
         raise UsageError(
             f"this is not a complete invitation: copy all of it, starting with {PREFIX}, "
             "as `lucid-node share` prints it"

@@ -29,7 +29,7 @@ from consensus.encoding import MalformedError, encode
 from consensus.ids import Millis, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from node.exits import CheckFailedError, UsageError
-from node.value_parsers import decode_base32
+from node.pasted_text import decode_code, find_code
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 PREFIX: Final = "lucid-pair:"
@@ -116,14 +116,20 @@ def seal(
 
 def is_text(text: str) -> bool:
     """Return whether this is an offer's text rather than a file name. Upper case, for smaller QR codes, is accepted."""
-    return text.lstrip()[: len(PREFIX)].lower() == PREFIX
+    return not os.path.lexists(text) and find_code(PREFIX, text) is not None
+
+
+def is_only_offer(text: str, sealed: SealedOffer) -> bool:
+    """Return whether the text from which an offer was read contains no other words."""
+    offer_text = PREFIX + b32encode(pack(sealed)).decode()
+    return sum(map(str.isalnum, text)) <= sum(map(str.isalnum, offer_text))
 
 
 def read(text: str) -> SealedOffer:
-    """Parse an offer's text without decrypting it, even if an email wrapped and quoted it. Raises UsageError."""
+    """Find the offer in a pasted text, without decrypting it. Raises UsageError."""
     try:
-        return unpack(SealedOffer, decode_base32(PREFIX, text, TEXT_CHARACTERS_MAX))
-    except (ValueError, MalformedError):
+        return unpack(SealedOffer, decode_code(PREFIX, text, TEXT_CHARACTERS_MAX))
+    except MalformedError:
         raise UsageError(
             "this is not a pairing offer, or it is damaged: create one with `lucid-node pair offer --out FILE`"
         ) from None

@@ -3,7 +3,6 @@
 import argparse
 import os
 import signal
-from contextlib import suppress
 from dataclasses import fields
 from functools import partial
 
@@ -21,7 +20,7 @@ from node.jobs.options import CONNECT
 from node.sharing.guest.connect import ConnectObserver, ConnectResult, connect, require_daemon
 from node.sharing.guest.machines import find_machine, saved_machines
 from node.sharing.guest.request import ConnectRequest, GrantAccess, read_target
-from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation
+from node.sharing.invitation import MESSAGE_BYTES_MAX, Invitation
 from node.sharing.links.link import DeviceLink, Link
 from node.sharing.reconnect_grants import Agreements, list_grants, select_grant
 from node.wallet.passphrases import passphrase_from_others
@@ -106,9 +105,7 @@ def _read_invitation(text: str, home: Home) -> Invitation | Link | DeviceLink:
     if machine := find_machine(home, text):
         return machine.link
     if os.path.isfile(text):
-        data = read_input(text, 2 * TEXT_CHARACTERS_MAX, "invitation")
-        with suppress(ValueError):  # a binary file is rejected below as an invalid invitation
-            text = value_parsers.decode_text(data)
+        text = value_parsers.decode_message(read_input(text, MESSAGE_BYTES_MAX, "invitation"))
     elif len(text) <= value_parsers.NAME_CHARACTERS_MAX and (machines := saved_machines(home)):
         names = ", ".join(machine.name for machine in machines)
         raise UsageError(f"“{text}” is no link, file or saved machine: choose from {names}")

@@ -11,6 +11,7 @@ from node import value_parsers
 from node.exits import NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
+from node.pasted_text import clean
 from node.sharing.links.link import DeviceLink, is_link, read_link
 from pipeline import durable
 
@@ -83,7 +84,7 @@ def _rewrite(home: Home, without: str, change: Callable[[list[SavedMachine]], li
 
 
 def _read_client_key(text: str) -> bytes:
-    letters = value_parsers.compact(text).upper()
+    letters = clean(text).upper()
     try:
         if len(letters) == _KEY_CHARACTERS:
             return b32decode(letters + "====")

@@ -4,7 +4,8 @@ import os
 from dataclasses import dataclass, field
 
 from node.exits import UsageError
-from node.sharing.invitation import Invitation, read
+from node.pasted_text import has_prefix
+from node.sharing.invitation import PREFIX, Invitation, read
 from node.sharing.links.link import DeviceLink, Link, is_link, read_link
 from node.sharing.reconnect_grants import SignedAgreement
 
@@ -42,4 +43,9 @@ class ConnectRequest:
 
 def read_target(text: str) -> Link | DeviceLink | Invitation:
     """Parse a link or an invitation. Raises UsageError."""
-    return read_link(text) if is_link(text) else read(text)
+    try:
+        return read_link(text)
+    except UsageError:
+        if is_link(text) and not has_prefix(PREFIX, text):  # the message around an invitation may contain a URL
+            raise
+    return read(text)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.exits import UsageError
+from node.pasted_text import clean
 from node.tor.onion import BadOnionError, Onion, parse_onion
 
 PORT: Final = 80
@@ -65,20 +66,14 @@ def _fragment(data: bytes) -> str:
     return b32encode(data).decode().rstrip("=").lower()
 
 
-def _restore(text: str) -> str:
-    """Undo what messengers do to a link: escaping, even repeatedly, wrapping, quoting and invisible characters."""
-    unescaped = re.sub(r"%(?:25)*([0-9a-fA-F]{2})", lambda escape: chr(int(escape[1], 16)), text)
-    return re.sub(r"[^!-~]|>", "", unescaped).lower()
-
-
 def is_link(text: str) -> bool:
     """Return whether a text is meant to be a link, and not an invitation."""
-    return ".onion" in _restore(text) or _restore(text).startswith("http")
+    return ".onion" in clean(text) or clean(text).startswith("http")
 
 
 def read_link(text: str) -> Link | DeviceLink:
     """Find the link in a text. Raises UsageError."""
-    if (match := _LINK.search(_restore(text))) is None:
+    if (match := _LINK.search(clean(text))) is None:
         raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
     try:
         onion = parse_onion(match[1])

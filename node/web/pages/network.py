@@ -10,7 +10,7 @@ from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS, DaemonStatus
 from node.home.data_directory import Home
-from node.joining.link import read_link
+from node.joining.link import pasted_network
 from node.moving.move import join_or_move
 from node.network_spec.calls import EXPLAIN, CreditBreakdown
 from node.network_spec.membership import joined_network
@@ -81,7 +81,7 @@ async def join_from_form(request: Request, ask: DaemonClientDep, who: Authentica
     """
     replicas_gb = offered_gb(sent)
     link = sent["invitation"].strip()
-    data = read_link(link).text().encode() if link else sent["network"].encode("latin-1")
+    data = pasted_network(link) if link else sent["network"].encode("latin-1")
     if not data:
         raise UsageError("no network was given: paste an invitation or choose a network file")
     if who.csrf and who.name:

@@ -19,7 +19,7 @@ from node.health.voter_changes import endorsement_warnings
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.inviting import create_invitation
-from node.joining.link import read_link
+from node.joining.link import pasted_network
 from node.moving.move import MoveRequest, move_node, plan_move
 from node.network_spec.calls import (
     CREATE_NETWORK,
@@ -31,7 +31,7 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.network_spec.membership import former_network_file, former_networks, joined_network, terms_in
-from node.value_parsers import decode_text, line
+from node.value_parsers import decode_message, line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on, status_of_error
@@ -120,11 +120,11 @@ def _move_request(home: Home, sent: Mapping[str, str]) -> tuple[MoveRequest, str
     link = sent["invitation"].strip()
     network, source = None, ""
     if sent["to"] != "standalone":
-        data = read_link(link).text().encode() if link else sent["source"].encode() or sent["network"].encode("latin-1")
+        data = pasted_network(link) if link else sent["source"].encode() or sent["network"].encode("latin-1")
         if not data:
             raise UsageError("no network was given: paste an invitation or choose a network file")
         network = network_from(data, "this", home, lambda _progress: None)
-        source = decode_text(data) if network.members else network.text
+        source = decode_message(data) if network.members else network.text
     return MoveRequest(network, force=bool(sent["force"]), leave_missing=bool(sent["leave_missing"])), source
 
 
