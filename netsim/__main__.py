@@ -48,6 +48,7 @@ from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import describe_plan, from_file, recipe
 from node.console import Console
 from node.exits import UNAVAILABLE, CommandError, UnavailableError, UsageError
+from node.net.leaks import forbid_leaks
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
@@ -555,6 +556,7 @@ def _print(result: Mapping[str, object], lines: Iterable[str], *, as_json: bool)
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. An error is printed as one line on stderr and, with --json, also as an object on stdout."""
+    forbid_leaks()
     entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 

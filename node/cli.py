@@ -22,6 +22,7 @@ from node.runtime import entrypoint, portability
 from node.runtime.checkout import check_environment
 from node.runtime.shutdown import quit_as_terminate
 from node.runtime.startup import permanent_imports
+from pipeline.programs import enter
 
 COMMANDS: Final = {
     # By group, in the order of `--help-all`: the command, its summary, and its module below node/commands.
@@ -205,4 +206,4 @@ def _is_default(home: data_directory.Home) -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    enter(main)

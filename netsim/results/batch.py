@@ -11,7 +11,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -27,6 +26,7 @@ from netsim.results.metrics import Metric
 from netsim.results.significance import Estimate, estimate
 from netsim.results.verdict import PHRASES, conclude_batch, describe_evidence, sum_affected
 from netsim.scenario_kinds import kind_of
+from pipeline.programs import python_command
 
 FILE: Final = "seeds.json"
 PROGRESS: Final = re.compile(r"(\d+\.\d) %\n")
@@ -67,7 +67,7 @@ def play(
 
     def one(seed: int) -> Mapping[str, Any] | None:
         more = [] if out is None else ["--out", str(folder(out, seed))]
-        command = [sys.executable, "-m", "netsim", "run", *words, "--seed", str(seed), "--json", "--progress", *more]
+        command = python_command("netsim", "run", *words, "--seed", seed, "--json", "--progress", *more)
         with lock:
             if over.is_set():
                 return None

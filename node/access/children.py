@@ -14,6 +14,7 @@ from node.exits import DONE, CommandError
 from node.home.data_directory import Home
 from node.runtime import entrypoint
 from pipeline.child import child
+from pipeline.programs import python_command
 
 Fields = dict[str, str]
 
@@ -49,7 +50,7 @@ class ParentChannel:
 async def start_child(module: str, home: Home, fds: Sequence[int] = ()) -> AsyncIterator[ParentChannel]:
     """Run a module that calls `run_child`, until the context exits. It inherits `fds` and the standard error."""
     ours, theirs = socket.socketpair()
-    command = [sys.executable, "-P", "-m", module, str(home.path), str(theirs.fileno())]
+    command = python_command(module, home.path, theirs.fileno())
     with closing(ParentChannel(ours)) as channel, theirs:
         async with child(command, stderr=2, pass_fds=(theirs.fileno(), *fds), ending=signal.SIGTERM):
             theirs.close()

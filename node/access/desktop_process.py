@@ -6,7 +6,6 @@ The X server belongs to the recorder's account. The session runs in a sandbox, u
 import os
 import shlex
 import signal
-import sys
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -33,6 +32,7 @@ with permanent_imports():
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
     from pipeline.child import child
+    from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority
 
 RESTART_S: Final = 1.0
@@ -106,4 +106,4 @@ async def _run_as(account: str, script: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_child(_keep))
+    enter(run_child, _keep)

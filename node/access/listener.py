@@ -3,7 +3,6 @@
 import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from typing import Final
 
 import trio
@@ -29,7 +28,7 @@ from node.sharing.calls import LINK
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
 from node.wallet.passphrases import vault_bytes
-from node.wallet.vault import Secrets, open_vault, seal_vault
+from node.wallet.vault import Secrets, open_vault
 from pipeline.clock import wall_ms
 
 TURNED_OFF: Final = "the machine's owner has turned unattended access off"
@@ -60,10 +59,10 @@ class _Keys:
             self._vault = vault
         return self._is_locked
 
-    async def for_visit(self) -> bytes:
+    async def for_visit(self) -> Secrets:
         if await self.is_locked():
             raise UnavailableError(LOCKED)
-        return seal_vault(replace(self.secrets, eras=None), None)
+        return self.secrets
 
 
 class AccessListener:

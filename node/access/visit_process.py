@@ -7,7 +7,6 @@ receives `{"stop": REASON}`.
 import getpass
 import signal
 import socket
-import sys
 from collections.abc import AsyncIterator
 from math import inf
 
@@ -35,8 +34,8 @@ with permanent_imports():
     from node.sharing.host.observer import ShareObserver
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share
-    from node.wallet.passphrases import use_unlocked
-    from node.wallet.vault import open_vault
+    from node.wallet.child_keys import receive_keys
+    from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights
 
 _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NODE_KEY: "its node key"}
@@ -105,8 +104,7 @@ def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
 
 
 async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
-    secrets = open_vault(bytes.fromhex(order["keys"]), None)
-    use_unlocked(home, secrets)
+    secrets = receive_keys(home, order["keys"])
     device = unpack(AccessDevice, bytes.fromhex(order["device"]))
     set_variables({name: order.get(name) for name in SESSION_VARIABLES})
     is_virtual = "since" in order
@@ -142,4 +140,4 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_child(_visit))
+    enter(run_child, _visit)

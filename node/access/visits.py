@@ -20,6 +20,8 @@ from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.net.serving import BACKLOG
 from node.sharing.links.link import SECRET_BYTES
+from node.wallet.child_keys import offer_keys
+from node.wallet.vault import Secrets
 
 ABSENCE_S: Final = 120.0
 """How long a visit lasts without a connection. That is as long as tor may take to build a new circuit."""
@@ -94,7 +96,7 @@ class DeviceSession:
 
 
 class Visits:
-    """Runs the visits in a nursery. `keys` returns the node's keys as an unencrypted vault, or raises CommandError.
+    """Runs the visits in a nursery. `keys` returns the node's keys, or raises CommandError.
 
     `port` is that of the gateway.
     """
@@ -105,7 +107,7 @@ class Visits:
         nursery: trio.Nursery,
         desktops: VirtualDesktops,
         reports: AccessReports,
-        keys: Callable[[], Awaitable[bytes]],
+        keys: Callable[[], Awaitable[Secrets]],
         port: int,
     ) -> None:
         self._port = port
@@ -187,19 +189,21 @@ class Visits:
 
     async def _share(self, visit: DeviceSession, login: Fields | None, notice: str) -> None:
         """Run one session, on the virtual desktop if there is no `login`. Raises UnavailableError or OSError."""
-        with socket.create_server(("127.0.0.1", 0), backlog=BACKLOG) as listening:
+        with (
+            offer_keys(await self._keys()) as keys,
+            socket.create_server(("127.0.0.1", 0), backlog=BACKLOG) as listening,
+        ):
             visit.port, fd = listening.getsockname()[1], listening.fileno()
             # The process loads its code while the desktop starts.
-            async with start_child("node.access.visit_process", self._home, [fd]) as channel:
+            async with start_child("node.access.visit_process", self._home, [fd, keys]) as channel:
                 listening.close()
                 with trio.move_on_after(START_S) as starting:
                     order = login or await self._virtual_desktop(visit.device)
-                    keys = await self._keys()
                     if visit.ending:
                         return
                     await channel.send(
                         **order,
-                        keys=keys.hex(),
+                        keys=str(keys),
                         device=pack(visit.device).hex(),
                         address=visit.address,
                         secret=visit.secret.hex(),

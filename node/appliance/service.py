@@ -22,6 +22,7 @@ from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
 from pipeline import durable
+from pipeline.programs import python_command
 from pipeline.system_packages import missing_program
 
 UNIT: Final = Path("/etc/systemd/system") / NAME
@@ -113,7 +114,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     groups = (grp.getgrgid(group).gr_name,) if group else ()
     # The service needs the virtual environment, its base Python, and the checkout if the install is editable.
     needs = {Path(sys.prefix), Path(sys.base_prefix), Path(consensus.__file__ or "").parent.parent}
-    command: tuple[str, ...] = (sys.executable, "-P", "-m", "node")
+    command: tuple[str, ...] = tuple(python_command("node"))
     versions = versions or Versions.ours()
     if versions.running:  # use the link, whose target changes with each update
         needs = {versions.path, Path(sys.base_prefix)}

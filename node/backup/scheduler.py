@@ -1,7 +1,7 @@
 """Daily and on-demand backups of a running node, and the removal of deleted sessions from them.
 
 Each runs in a child process, because encryption occupies a core for a while and a server may hang. The child reads the
-keys from the pipe FD, as an unencrypted vault:
+keys from FD:
 
     python -P -m node.backup.scheduler HOME FD backup|drill|erase
 """
@@ -29,13 +29,14 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.net.leaks import forbid_leaks
 from node.objectstore.backends import ObjectStore, store_at, warnings_of
 from node.sessions.deletions.wakeup import wait_for_deletion
 from node.transport_setup import exit_socks_endpoint
-from node.wallet.vault import Secrets, open_vault, seal_vault
+from node.wallet.child_keys import offer_keys, receive_keys
+from node.wallet.vault import Secrets, seal_vault
 from pipeline.child import child
 from pipeline.clock import wall_ms
+from pipeline.programs import enter, python_command
 
 POLL_S: Final = 600.0
 STDERR: Final = 2
@@ -142,20 +143,13 @@ class BackupScheduler:
         return result["erasures"], result["is_final"]
 
     async def _run_child(self, work: str) -> tuple[int, str]:
-        readable, writable = os.pipe()
-        try:
-            with open(writable, "wb") as pipe:
-                pipe.write(seal_vault(replace(self._secrets, eras=None), None))  # fits in the pipe buffer
-            command = [sys.executable, "-P", "-m", "node.backup.scheduler", str(self._paths.root), str(readable), work]
-            with open(
-                os.memfd_create("warnings"), "w+", encoding="utf-8"
-            ) as output:  # in memory, since the disk may be full
-                async with child(command, pass_fds=(readable,), stdout=output.fileno(), stderr=STDERR) as running:
-                    status = await running.wait()
-                output.seek(0)
-                return status, output.read()
-        finally:
-            os.close(readable)
+        # The output is kept in memory, since the disk may be full.
+        with offer_keys(self._secrets) as keys, open(os.memfd_create("warnings"), "w+", encoding="utf-8") as output:
+            command = python_command("node.backup.scheduler", self._paths.root, keys, work)
+            async with child(command, pass_fds=(keys,), stdout=output.fileno(), stderr=STDERR) as running:
+                status = await running.wait()
+            output.seek(0)
+            return status, output.read()
 
     async def _run_job(self, work: BackupJob) -> None:
         async with self._running:
@@ -178,10 +172,8 @@ def main(folder: str, fd: str, work: str) -> int:
     from node.backup.create import back_up_and_record  # only the child process needs these
     from node.backup.known_destinations import remember_destination
 
-    forbid_leaks()
-    with open(int(fd), "rb") as pipe:
-        secrets = open_vault(pipe.read(), None)
     home = Home(Path(folder))
+    secrets = receive_keys(home, fd)
     if work == ERASE:
         return _erase(home, secrets)
     config = home.config()
@@ -240,4 +232,4 @@ def _test_restore(source: BackupSource, secrets: Secrets, store: ObjectStore, *,
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    enter(main, *sys.argv[1:])

@@ -1,4 +1,4 @@
-"""The execution worker process: python -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S CONTRACTS
+"""The execution worker process: python -P -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S CONTRACTS
 
 It answers requests from an inherited socket one at a time, and prunes between them. It exits when the socket closes,
 and the kernel kills it if its parent dies. Every write is durable before its response is sent.
@@ -22,6 +22,7 @@ with permanent_imports():
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
+    from pipeline.programs import enter
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:
@@ -71,4 +72,4 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contrac
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    enter(main, *sys.argv[1:])

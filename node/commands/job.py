@@ -1,6 +1,6 @@
 """The process of a job (node/jobs): `python -P -m node.commands.job HOME ID`.
 
-It reads the arguments of `start_job` and the unlocked keys from standard input, which other users cannot see.
+It reads the arguments of `start_job` and the keys' descriptor from standard input, which other users cannot see.
 """
 
 import json
@@ -28,8 +28,9 @@ from node.runtime.shutdown import quit_as_terminate
 from node.runtime.startup import permanent_imports
 from node.sessions.calls import LABEL, SessionTextArguments
 from node.sessions.recording.request import RecordRequest
-from node.wallet.passphrases import use_unlocked
-from node.wallet.vault import Secrets, open_vault
+from node.wallet.child_keys import receive_keys
+from node.wallet.vault import Secrets
+from pipeline.programs import enter
 
 MESSAGES_KEPT: Final = 100
 """The number of events, and of warnings, that a job keeps for the web UI."""
@@ -151,8 +152,7 @@ def main(directory: str, job: str) -> int:
     console = JobConsole(home.jobs / job, on_session)
 
     def work() -> int:
-        secrets = open_vault(bytes.fromhex(order["keys"]), None)
-        use_unlocked(home, secrets)
+        secrets = receive_keys(home, order["keys"])
         console.start_serving()
         return _run(job_request(order["arguments"]), home, console, secrets)
 
@@ -162,4 +162,4 @@ def main(directory: str, job: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    enter(main, *sys.argv[1:])

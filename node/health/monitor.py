@@ -47,7 +47,6 @@ from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
@@ -61,6 +60,7 @@ from node.transport_setup import exit_socks_endpoint
 from node.updates.status import updates
 from pipeline.child import child
 from pipeline.clock import wall_ms
+from pipeline.programs import enter, python_command
 
 CHECK_INTERVAL_S: Final = 300.0
 OWED_MS: Final = 2 * DAY_MS
@@ -137,7 +137,7 @@ class HealthMonitor:
 
     async def run(self) -> None:
         """Run a check every CHECK_INTERVAL_S seconds until cancelled."""
-        command = [sys.executable, "-P", "-m", "node.health.monitor", str(self._home.path)]
+        command = python_command("node.health.monitor", self._home.path)
         sent = -math.inf
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
@@ -360,7 +360,6 @@ def check_holds(home: Home) -> Iterator[Finding]:
 
 def main(folder: str, quiet: str = "") -> int:
     """Run one check and return the exit code."""
-    forbid_leaks()
     home = Home(Path(folder))
     log = EventLog()
     try:
@@ -392,4 +391,4 @@ def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    enter(main, *sys.argv[1:])

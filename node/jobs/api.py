@@ -2,9 +2,7 @@
 
 import json
 import subprocess
-import sys
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 
 import trio
@@ -16,7 +14,9 @@ from node.jobs.calls import START_JOB, StartJobResult
 from node.jobs.directory import new_job, stored_jobs
 from node.jobs.options import RECORD
 from node.jobs.requests import job_request
-from node.wallet.vault import Secrets, seal_vault
+from node.wallet.child_keys import offer_keys
+from node.wallet.vault import Secrets
+from pipeline.programs import python_command
 
 JOBS_MAX: Final = 4
 """The number of jobs that run at once. Each may encode video and run a tor."""
@@ -44,18 +44,19 @@ class JobApi:
             )
         if len(running) >= JOBS_MAX:
             raise CheckFailedError(f"{JOBS_MAX} recordings, shared desktops and visits are running: end one first")
-        keys = seal_vault(replace(self._secrets, eras=None), None)
-        order = json.dumps({"arguments": request.args, "keys": keys.hex()}).encode()
         try:
-            with new_job(self._home.jobs, command) as (folder, lock), trio.CancelScope(shield=True):
+            with (
+                offer_keys(self._secrets) as keys,
+                new_job(self._home.jobs, command) as (folder, lock),
+                trio.CancelScope(shield=True),
+            ):
                 # setsid exits at once, so the job is not this process's child, and gets none of its terminal's signals.
-                program = ["setsid", "--fork", sys.executable, "-P", "-m", "node.commands.job"]
                 await trio.run_process(
-                    [*program, str(self._home.path), folder.name],
-                    stdin=order,
+                    ["setsid", "--fork", *python_command("node.commands.job", self._home.path, folder.name)],
+                    stdin=json.dumps({"arguments": request.args, "keys": str(keys)}).encode(),
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,
-                    pass_fds=(lock,),
+                    pass_fds=(lock, keys),
                     check=False,
                 )
         except OSError as error:

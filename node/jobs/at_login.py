@@ -24,6 +24,7 @@ from node.sharing.indicator.notification import RECORDING_TITLE, notify
 from node.wallet.passphrases import keys_without_prompt, use_unlocked, vault_bytes
 from node.wallet.tpm import unseal
 from node.wallet.vault import Secrets, open_vault
+from pipeline.programs import python_command
 from pipeline.sources.wayland import find_socket
 from pipeline.sources.x11.display import NoDisplayError, open_display
 
@@ -96,7 +97,7 @@ def _program() -> list[str]:
     versions = Versions.ours()
     if Path(sys.prefix).resolve().is_relative_to(versions.path):  # later updates delete this version
         return [str(versions.current / "bin" / "lucid-node")]
-    return [sys.executable, "-P", "-m", "node"]
+    return python_command("node")
 
 
 def _flag(name: str) -> str:

@@ -2,7 +2,7 @@
 
 All of a node's traffic must go through tor, which is a separate process. A library that connects directly, checks for
 updates or resolves a name would reveal the node's IP address. Python calls an audit hook before each such operation,
-and the hook raises. It cannot be removed.
+and the hook raises. It cannot be removed, so only the two programs and `pipeline.programs.enter` install it.
 
 This is not a sandbox. C code can bypass it, and other processes are unaffected. A host name passed directly to
 `socket.connect` is resolved before the hook runs (trio, asyncio and http.client use getaddrinfo, which it does catch).
@@ -50,25 +50,19 @@ def _hook(
 
 
 def _check_address(event: str, sock: socket.socket, address: Any) -> None:
-    if address is None or sock.family == socket.AF_UNIX:
+    if address is None or sock.family == getattr(socket, "AF_UNIX", None):  # Windows has no AF_UNIX
         return
-    inet = sock.family in {socket.AF_INET, socket.AF_INET6}
-    if not inet or not isinstance(address, tuple) or not _is_loopback(address[0]):
+    if sock.family not in {socket.AF_INET, socket.AF_INET6} or not _is_here(address):
         raise NetworkLeakError(
             f"{event} to {address!r} would leave this machine, bypassing tor: dial an onion service instead"
         )
 
 
-def _is_here(host: Any) -> bool:
-    """Return whether `host` needs no name server: it is None, localhost or a loopback address."""
-    if isinstance(host, tuple):  # getnameinfo passes an address tuple
-        return _is_loopback(host[0])
-    return host is None or host in {"localhost", b"localhost"} or _is_loopback(host)
-
-
-def _is_loopback(host: Any) -> bool:
-    text = host.decode("ascii", "replace") if isinstance(host, (bytes, bytearray)) else host
+def _is_here(target: Any) -> bool:
+    """Return whether a host or an address tuple is None, a loopback address or localhost, as in ssh's X displays."""
+    host = target[0] if isinstance(target, tuple) else target
+    text = host.decode("ascii", "replace") if isinstance(host, (bytes, bytearray)) else str(host)
     try:
-        return ipaddress.ip_address(str(text).partition("%")[0]).is_loopback
+        return host is None or text.lower() == "localhost" or ipaddress.ip_address(text.partition("%")[0]).is_loopback
     except ValueError:
         return False

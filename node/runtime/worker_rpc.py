@@ -14,6 +14,7 @@ import trio
 from node.exits import UnavailableError
 from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 from pipeline.child import Child, child
+from pipeline.programs import python_command
 
 LIVES_MAX: Final = 3
 """The number of consecutive workers that may die without sending a response."""
@@ -100,7 +101,7 @@ class WorkerClient:
     async def _run_worker(self) -> int:
         """Run one worker until it exits, and return its exit status."""
         ours, theirs = socket.socketpair()
-        command = [sys.executable, "-P", "-m", self._module, str(theirs.fileno()), *self._words]
+        command = python_command(self._module, theirs.fileno(), *self._words)
         self._is_up = False
         stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
         async with stream, child(command, pass_fds=(theirs.fileno(),), stderr=sys.stderr.fileno()) as running:

@@ -25,7 +25,6 @@ from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.net.leaks import forbid_leaks
 from node.net.nursery import bare_nursery
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.matching import FOLDING
@@ -37,8 +36,10 @@ from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions
 from node.sessions.storage.tiers import chunks_of
 from node.store.reading import has_store
-from node.wallet.vault import Secrets, open_vault
+from node.wallet.child_keys import receive_keys
+from node.wallet.vault import Secrets
 from pipeline.child import Child, child
+from pipeline.programs import enter, python_command
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.clips import failure_reason
@@ -83,7 +84,7 @@ async def read_screen(
         video, feed = _pipe(stack)
         results, output = _pipe(stack)
         messages = stack.enter_context(open(os.memfd_create("messages"), "w+b"))
-        program = [sys.executable, "-P", "-m", "pipeline.video.screen_text"]
+        program = python_command("pipeline.video.screen_text")
         arguments = [str(video.fileno()), str(start_ms), "+".join(languages.split())]
         os.set_blocking(video.fileno(), True)
         os.set_blocking(output.fileno(), True)
@@ -383,15 +384,14 @@ class _SessionWriter:
 
 def main(folder: str, fd: str) -> int:
     """Index in the background, and return the exit code."""
-    forbid_leaks()
-    with open(int(fd), "rb") as pipe:
-        secrets = open_vault(pipe.read(), None)
+    home = Home(Path(folder))
+    secrets = receive_keys(home, fd)
     share = SHARE_WITHOUT_PRIORITY
     with suppress(PermissionError):
         os.nice(_NICENESS)
         share = 1
     try:
-        problems = trio.run(SearchIndexer(Home(Path(folder)), secrets, cpu_share=share).run).problems
+        problems = trio.run(SearchIndexer(home, secrets, cpu_share=share).run).problems
     except CommandError as error:
         problems = [str(error)]
     if problems:
@@ -400,4 +400,4 @@ def main(folder: str, fd: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    enter(main, *sys.argv[1:])

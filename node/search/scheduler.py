@@ -1,13 +1,10 @@
 """Background indexing: the daemon's task that starts the indexer process, and the switch of the search index."""
 
 import math
-import sys
-from dataclasses import replace
 from typing import Final
 
 import trio
 
-from node.control.client import memory_file
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import DONE, CommandError, UnavailableError, explain_os_errors
@@ -16,8 +13,9 @@ from node.log import EventLog
 from node.search import calls
 from node.search.session_list import session_counts
 from node.sessions.open_home import OpenHome
-from node.wallet.vault import seal_vault
+from node.wallet.child_keys import offer_keys
 from pipeline.child import child
+from pipeline.programs import python_command
 
 POLL_S: Final = 15.0
 RETRY_S: Final = 3600.0
@@ -90,8 +88,8 @@ class IndexingScheduler:
         """Run the indexer process, unless the index is turned off, and return whether it has indexed everything."""
         home = self._opened.home
         home.search.path.mkdir(mode=0o700, exist_ok=True)
-        with memory_file(seal_vault(replace(self._opened.secrets, eras=None), None)) as keys:
-            command = [sys.executable, "-P", "-m", "node.search.indexer", str(home.path), str(keys)]
+        with offer_keys(self._opened.secrets) as keys:
+            command = python_command("node.search.indexer", home.path, keys)
             async with child(command, pass_fds=(keys,), stderr=_STDERR) as running:
                 status = None
                 while status is None:

@@ -14,6 +14,7 @@ from typing import Final
 import lmdb
 
 from node.store import Key
+from pipeline.programs import enter, python_command
 
 COMPACTION_REQUEST: Final = "compact"
 """An empty file that exists while the free pages of the store may have erased data."""
@@ -51,7 +52,7 @@ def is_readable(path: Path) -> bool:
         return True
     import subprocess  # imported late to keep the startup of read-only commands fast
 
-    command = [sys.executable, "-P", "-m", "node.store.integrity", str(path)]
+    command = python_command("node.store.integrity", path)
     return subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False).returncode == 0
 
 
@@ -75,4 +76,4 @@ def _read(path: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(_read(Path(sys.argv[1])))
+    enter(_read, Path(sys.argv[1]))

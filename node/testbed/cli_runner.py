@@ -4,7 +4,6 @@ import json
 import shlex
 import signal
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -15,6 +14,7 @@ from node.control.client import ask
 from node.control.declaration import DaemonCall
 from node.exits import DONE, UnavailableError
 from node.runtime.shutdown import terminal_signals
+from pipeline.programs import python_command
 
 
 def sealing_signal() -> signal.Signals:
@@ -27,7 +27,7 @@ def sealing_signal() -> signal.Signals:
 
 def command(home: Path, words: Sequence[str], options: Sequence[str] = ()) -> list[str]:
     """Return the command line that runs a command on a data directory, with JSON output."""
-    return [sys.executable, "-P", "-m", "node", *words, "--home", str(home), *options, "--json"]
+    return python_command("node", *words, "--home", home, *options, "--json")
 
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])

@@ -37,6 +37,7 @@ from node.store.reading import has_store, read_only
 from node.testbed.cli_runner import ask_in_thread, command, run_command, sealing_signal
 from node.testbed.devnet import POLL_S, Devnet, devnet
 from pipeline.child import child
+from pipeline.programs import enter, python_command
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.manifest import Chunk
 from pipeline.session import cause
@@ -80,7 +81,7 @@ async def _desktop() -> AsyncIterator[tuple[str, str]]:
         return
     if source is not None:
         raise UsageError(f"LUCID_RECORD={source} is invalid: set it to screen, or unset it to use a virtual desktop")
-    card = [sys.executable, "-m", "pipeline.sources.testcard", "--display"]
+    card = python_command("pipeline.sources.testcard", "--display")
     async with virtual_display(*SCREEN) as name, child([*card, name]):
         yield name, f"a virtual desktop {name} with a moving test card"
 
@@ -298,4 +299,4 @@ def main() -> int:
 
 if __name__ == "__main__":
     os.umask(0o077)
-    sys.exit(main())
+    enter(main)

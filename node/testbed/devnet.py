@@ -10,7 +10,6 @@ the daemon's internals.
 
 import signal
 import socket
-import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -49,6 +48,7 @@ from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 from pipeline.child import Child, child
 from pipeline.clock import wall_ms
+from pipeline.programs import python_command
 
 NODES_MAX: Final = 50
 NETWORK_FILE: Final = "devnet.network"
@@ -310,6 +310,6 @@ def free_port() -> int:
 async def run_daemon(home: Home, *options: str) -> AsyncIterator[Child]:
     """Run a node's daemon for the duration of the block, logging to its data directory."""
     with home.log.open("ab") as log:
-        command = [sys.executable, "-P", "-m", "node", "run", "--home", str(home.path), *options]
+        command = python_command("node", "run", "--home", home.path, *options)
         async with child(command, stdout=log.fileno(), stderr=log.fileno(), ending=signal.SIGTERM) as running:
             yield running

@@ -49,6 +49,7 @@ from node.tor.control import TorControl, open_control
 from node.updates import build, debian, systemd_units
 from node.updates.tuf_repository import KEYS, ReleaseRepository, signer
 from pipeline.clock import wall_ms
+from pipeline.programs import enter, python_command
 from pipeline.session import cause
 
 FOLDER: Final = ROOT / ".run" / "drill"
@@ -412,7 +413,7 @@ def main() -> int:
                 raise ContainerUnavailableError("namespaces are not permitted here, as in most containers")
             # Use a network namespace with only loopback, so that no fault can reach the outside.
             inside = 'ip link set lo up; exec "$@"'
-            again = [sys.executable, "-P", "-m", "node.testbed.drill", WITHIN, *sys.argv[1:]]
+            again = python_command("node.testbed.drill", WITHIN, *sys.argv[1:])
             os.execvp("unshare", ["unshare", "--net", "--", "sh", "-euc", inside, "sh", *again])  # noqa: S606
         shutil.rmtree(FOLDER, ignore_errors=True)
         FOLDER.mkdir(parents=True, mode=0o700)
@@ -427,4 +428,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    enter(main)

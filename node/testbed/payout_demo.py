@@ -13,7 +13,6 @@ import json
 import secrets
 import shlex
 import shutil
-import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -48,6 +47,7 @@ from node.tron.transactions import (
 from node.wallet.vault import open_vault
 from pipeline import durable
 from pipeline.clock import wall_ms
+from pipeline.programs import enter
 from pipeline.session import cause
 
 NODES: Final = 5
@@ -298,4 +298,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    enter(main)

@@ -14,7 +14,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -37,6 +36,7 @@ from node.testbed.devnet import POLL_S, devnet
 from node.testbed.tor_browser import browser_command
 from node.testbed.tor_network import tor_network
 from pipeline.child import child
+from pipeline.programs import enter
 from pipeline.session import cause
 from pipeline.sources.desktop import NoDisplayError, virtual_display
 
@@ -270,4 +270,4 @@ def main() -> int:
 
 if __name__ == "__main__":
     os.umask(0o077)
-    sys.exit(main())
+    enter(main)

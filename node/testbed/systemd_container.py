@@ -8,7 +8,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ from time import monotonic, sleep
 from typing import Final
 
 from node.exits import UnavailableError
+from pipeline.programs import python_command
 
 ROOT: Final = Path(__file__).parents[2]
 SYSTEMD: Final = Path("/lib/systemd/systemd")
@@ -86,7 +86,7 @@ class SystemdContainer:
 
     def lucid(self, *words: str | Path, code: int = 0) -> str:
         """Run lucid-node in the container and return its last line of output."""
-        output = self.run(sys.executable, "-P", "-m", "node", *words, "--json", code=code)
+        output = self.run(*python_command("node", *words, "--json"), code=code)
         return output.splitlines()[-1]
 
     def show(self, unit: str) -> dict[str, str]:

@@ -45,6 +45,7 @@ from node.net.nursery import bare_nursery
 from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child
+from pipeline.programs import enter
 from pipeline.system_packages import missing_program
 
 OR_PORT = 5000
@@ -497,4 +498,4 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    enter(main, sys.argv[1:])

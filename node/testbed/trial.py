@@ -8,7 +8,6 @@ has finalised it.
 import json
 import signal
 import statistics
-import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
@@ -25,6 +24,7 @@ from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
 from node.testbed.devnet import POLL_S, Devnet
 from pipeline.clock import wall_ms
+from pipeline.programs import python_command
 
 SUPPORTED: Final = ("crash", "restart", "freeze")
 """The faults that need only signals. Departures, churn and mass restarts arrive as crashes."""
@@ -52,7 +52,7 @@ async def read_plan(scenario: str, network: Path | None, nodes: int | None, minu
     """Return the plan of a simulator scenario. Raise UsageError if it is invalid or daemons cannot repeat it."""
     settings = {"--network": network, "--nodes": nodes, "--minutes": minutes}
     words = [f"{option}={value}" for option, value in settings.items() if value is not None]
-    command = [sys.executable, "-P", "-m", "netsim", "run", "--plan", "--json", *words, "--", scenario]
+    command = python_command("netsim", "run", "--plan", "--json", *words, "--", scenario)
     done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     if done.returncode:
         raise UsageError(done.stderr.decode(errors="replace").strip().removeprefix("lucid-netsim: "))

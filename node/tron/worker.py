@@ -24,7 +24,6 @@ with permanent_imports():
     from consensus.ids import Address, Digest, Millis
     from node.exits import UnavailableError
     from node.net.endpoints import parse_endpoint
-    from node.net.leaks import forbid_leaks
     from node.runtime.worker_frames import READY, VerbFault, frame
     from node.runtime.worker_rpc import MessageReader
     from node.tron.nodes.client import open_node
@@ -33,6 +32,7 @@ with permanent_imports():
     from node.tron.responses import OutOfTimeError, SimulationResult
     from node.tron.transactions import SignedTransaction
     from node.tron.worker_client import DIRECTLY, REFUSED
+    from pipeline.programs import enter
 
 Verb = Callable[..., Awaitable[Any]]
 
@@ -105,7 +105,6 @@ async def serve(stream: trio.SocketStream, socks: str) -> None:
 def main(fd: str, socks: str) -> None:
     """Serve on an inherited socket."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
-    forbid_leaks()
     with socket.socket(fileno=int(fd)) as connection:
         connection.setblocking(False)
 
@@ -116,4 +115,4 @@ def main(fd: str, socks: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    enter(main, *sys.argv[1:])

@@ -6,7 +6,6 @@ this machine's, and reported otherwise.
 
 import re
 import subprocess
-import sys
 import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -17,13 +16,14 @@ from zipfile import ZipFile
 
 from node.appliance.release_info import Wheelhouse, current_platform, platform_of
 from node.exits import UnavailableError, UsageError
+from pipeline.programs import python_command
 
 GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
 """The glibc versions of the manylinux wheels that Debian 12 and Ubuntu 24.04 can load."""
 AT_ONCE: Final = 8
 VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
 _ONLY_BELOW: Final = re.compile(r" ; python_full_version < '3\.(\d+)' +--")
-_PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--no-input", "-q")
+_PIP: Final = tuple(python_command("pip", "--disable-pip-version-check", "--no-input", "-q"))
 
 
 def version_of(checkout: Path) -> str:

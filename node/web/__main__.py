@@ -13,8 +13,8 @@ with permanent_imports():
     from hypercorn.trio import serve
 
     from node.home.data_directory import Home
-    from node.net.leaks import forbid_leaks
     from node.web.app import make_app
+    from pipeline.programs import enter
 
 IDLE_S: Final = 75
 
@@ -22,7 +22,6 @@ IDLE_S: Final = 75
 def main(home: str, fd: str, reach: str = "") -> None:
     """Serve until the daemon kills this process. No state needs a clean shutdown."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
-    forbid_leaks()
     config = Config()
     config.bind = [f"fd://{int(fd)}"]
     config.accesslog = None
@@ -35,4 +34,4 @@ def main(home: str, fd: str, reach: str = "") -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    enter(main, *sys.argv[1:])

@@ -26,6 +26,7 @@ from node.tor.onion import SUFFIX, onion_of
 from node.transport_setup import onion_seed
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
+from pipeline.programs import python_command
 
 BACKLOG: Final = 64
 ONION_PORT: Final = 80
@@ -63,7 +64,7 @@ class WebProcess:
                 if not Accounts(self._home.web).was_used:
                     await trio.lowlevel.wait_readable(listener)
                 words = [str(self._home.path), str(listener.fileno()), *(["onion"] if self._reader else [])]
-                command = [sys.executable, "-P", "-m", "node.web", *words]
+                command = python_command("node.web", *words)
                 async with child(command, pass_fds=(listener.fileno(),), stderr=sys.stderr.fileno()) as running:
                     self.worker = running
                     status = await running.wait()

@@ -8,7 +8,6 @@ static screen produces a frame every half second, so everything but the last sec
 import json
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -22,6 +21,7 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
+from pipeline.programs import python_command
 from pipeline.sources.encoding.encoders import ENCODERS, Encoder
 from pipeline.sources.encoding.encoders import encoder as named
 from pipeline.sources.messages import (
@@ -201,7 +201,7 @@ def _command(*words: str) -> list[str]:
     if problem := missing_program(("setpriv", "util-linux")):
         raise NoEncoderError(problem)
     # NumPy would start a thread for each core, for linear algebra that is never used.
-    return ["env", "OPENBLAS_NUM_THREADS=1", sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
+    return ["env", "OPENBLAS_NUM_THREADS=1", *python_command("pipeline.sources.screen", *words)]
 
 
 def _view_arguments(view: CaptureView | None) -> list[str]:

@@ -18,6 +18,7 @@ from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
 from typing import Any, Final
 
 from consensus.errors import LucidError
+from pipeline.programs import enter
 from pipeline.system_packages import not_installed
 
 RATE: Final = 48_000
@@ -143,4 +144,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

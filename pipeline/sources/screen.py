@@ -24,6 +24,7 @@ from typing import Final
 import av
 
 from consensus.backoff import RetryDelays
+from pipeline.programs import enter
 from pipeline.sources.encoding.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
@@ -416,4 +417,4 @@ def _test_encoder(chosen: Encoder) -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

@@ -12,7 +12,6 @@ AAC is used because every player that supports H.264 in MP4 supports it, unlike 
 
 import os
 import struct
-import sys
 import tempfile
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -26,6 +25,7 @@ from consensus.backoff import RetryDelays
 from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import child
+from pipeline.programs import python_command
 from pipeline.sources.pulse import RATE
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.system_packages import missing_program
@@ -94,7 +94,7 @@ def command(address: str, source: str) -> list[str]:
 
 
 def _listener(address: str, source: str) -> list[str]:
-    return [sys.executable, "-P", "-m", "pipeline.sources.pulse", address, SOURCES.get(source, source)]
+    return python_command("pipeline.sources.pulse", address, SOURCES.get(source, source))
 
 
 def frames(pending: bytearray) -> Iterator[bytes]:

@@ -19,6 +19,7 @@ from Xlib import X
 
 from consensus.ids import Millis
 from pipeline.clock import wall_ms
+from pipeline.programs import enter
 from pipeline.sources.x11.display import open_display
 
 COLUMNS: Final = 28
@@ -180,4 +181,4 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

@@ -7,12 +7,12 @@ is copied. An audio frame that reaches across a cut is replaced by silence.
 
 import copy
 import subprocess
-import sys
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from pipeline.programs import python_command
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
@@ -89,7 +89,7 @@ def failure_reason(stderr: bytes, status: int) -> str:
 
 
 def _reencode(mp4: bytes, start: int, end: int, *, blank: bool) -> bytes:
-    command = [sys.executable, "-P", "-m", "pipeline.video.reencode", str(start), str(end), *["--blank"] * blank]
+    command = python_command("pipeline.video.reencode", start, end, *["--blank"] * blank)
     done = subprocess.run(command, input=mp4, capture_output=True, check=False)
     if done.returncode:
         reason = failure_reason(done.stderr, done.returncode)

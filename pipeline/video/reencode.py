@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import av
 
+from pipeline.programs import enter
 from pipeline.video import boxes
 
 _OPTIONS: Final = {"preset": "superfast", "tune": "zerolatency", "qp": "16"}
@@ -104,4 +105,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

@@ -16,6 +16,7 @@ from typing import Any, Final
 import av
 from av.video.reformatter import VideoReformatter
 
+from pipeline.programs import enter
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.reencode import TimedFrame
 from pipeline.video.samples import MS
@@ -122,4 +123,4 @@ def main(fd: str, start: str, languages: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    enter(main, *sys.argv[1:])

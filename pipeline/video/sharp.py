@@ -8,13 +8,13 @@ An MP4's index precedes its frames and states their sizes, so all frames are enc
 import copy
 import json
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from pipeline.programs import python_command
 from pipeline.video.clips import REORDER_MS, failure_reason, starts_in_gap
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import Samples, read
@@ -96,7 +96,7 @@ class SharpExport:
 
     def _encode(self, arguments: Sequence[str], mp4: Iterable[bytes], total: int) -> bytes:
         """Pass an MP4 through the child process into the spool, and return the child's report."""
-        command = [sys.executable, "-P", "-m", "pipeline.video.sharp_encoder", *arguments]
+        command = python_command("pipeline.video.sharp_encoder", *arguments)
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe) as child, ThreadPoolExecutor(1) as pool:
             assert child.stdin is not None

@@ -24,6 +24,7 @@ from av.sidedata.sidedata import SideDataContainer
 from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
 
+from pipeline.programs import enter
 from pipeline.video import boxes
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.reencode import COLOUR_TAGS, TimedFrame, black_like, encode
@@ -251,4 +252,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from consensus.encoding import decode
+from pipeline.programs import enter
 
 WIDTH: Final = 192
 HEIGHT: Final = 108
@@ -74,4 +75,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    enter(main)

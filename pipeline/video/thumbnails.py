@@ -1,12 +1,12 @@
 """Small pictures of an H.264 movie. A child process decodes them (pipeline.video.thumbnail_decoder)."""
 
 import subprocess
-import sys
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
 from consensus.encoding import Value, encode
+from pipeline.programs import python_command
 from pipeline.video.clips import H264, failure_reason
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import SeekableMovie
@@ -49,7 +49,7 @@ def _decoder_configuration(entry: bytes) -> bytes:
 
 
 def _decode(request: bytes, width: int) -> bytes:
-    command = [sys.executable, "-P", "-m", "pipeline.video.thumbnail_decoder", str(width)]
+    command = python_command("pipeline.video.thumbnail_decoder", width)
     try:
         done = subprocess.run(command, input=request, capture_output=True, check=False, timeout=TIMEOUT_S)
     except subprocess.TimeoutExpired as error:

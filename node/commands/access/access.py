@@ -36,12 +36,10 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
 
     from node.access.listener import serve_access
     from node.log import EventLog
-    from node.net.leaks import forbid_leaks
     from node.wallet.passphrases import passphrase_of, vault_bytes
 
     home.check()
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
-    forbid_leaks()
     trio.run(serve_access, home, phrase, EventLog(), passphrase_file(args.passphrase_file) or "")
     return DONE
 

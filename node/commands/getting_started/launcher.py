@@ -27,12 +27,12 @@ from node.home.data_directory import Home
 from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
-from node.net.leaks import forbid_leaks
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase
 from node.web.setup.background import BackgroundDaemon, no_web_ui_error
 from pipeline import durable
+from pipeline.programs import python_command
 
 QUIT_WAIT_S: Final = 30
 POLL_S: Final = 0.25
@@ -47,7 +47,6 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Open the web UI in the browser, after setting up, unlocking and starting the node as needed."""
     if args.install or args.remove:
         return _change_menu(args, home, console)
-    forbid_leaks()
     has_browser = not args.no_browser and data_directory.display() is not None
     show = partial(_show_link, console, has_browser=has_browser)
     daemon = BackgroundDaemon(home)
@@ -186,9 +185,7 @@ def _change_menu(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.remove:
         files = remove_entry(share)
     else:
-        files = install_entry(
-            share, [sys.executable, "-P", "-m", "node", *(["--home", str(home.path)] if args.home else [])]
-        )
+        files = install_entry(share, python_command("node", *(["--home", str(home.path)] if args.home else [])))
     for file in files:
         console.say(f"{'Removed' if args.remove else 'Wrote'} {file}.")
     console.result({"removed" if args.remove else "written": [str(file) for file in files]})

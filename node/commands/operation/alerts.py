@@ -14,7 +14,6 @@ from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
 from node.home.data_directory import Home
-from node.net.leaks import forbid_leaks
 from node.transport_setup import exit_socks_endpoint, open_exit_socks
 from node.wallet.passphrases import public_node_id
 
@@ -53,7 +52,6 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send a test alert to every channel. Exit with 3 if a delivery fails."""
     home.check()
-    forbid_leaks()
     config = home.config()
     tor, progress = ExitStack(), console.progress("tor")
     channels = channels_of(config, lambda: tor.enter_context(open_exit_socks(home, config, progress.show)))

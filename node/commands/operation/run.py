@@ -15,7 +15,6 @@ from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import check_onion_services
 from node.log import LEVELS, EventLog, ListenerLog
-from node.net.leaks import forbid_leaks
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
 from node.store import StoreBusyError
@@ -64,7 +63,6 @@ def run(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
-    forbid_leaks()
     config = home.config()
     terms = joined_network(home)
     check_onion_services(config)

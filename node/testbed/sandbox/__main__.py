@@ -15,6 +15,7 @@ with permanent_imports():
 
     from node.runtime import entrypoint
     from node.testbed.sandbox.server import serve_sandbox
+    from pipeline.programs import enter
 
 
 async def _serve(*words: str) -> NoReturn:
@@ -25,4 +26,4 @@ async def _serve(*words: str) -> NoReturn:
 
 
 if __name__ == "__main__":
-    sys.exit(entrypoint.run(lambda: trio.run(_serve, *sys.argv[1:]), lambda error: sys.exit(str(error))))
+    enter(entrypoint.run, lambda: trio.run(_serve, *sys.argv[1:]), lambda error: sys.exit(str(error)))

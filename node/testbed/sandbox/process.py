@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator
@@ -16,6 +15,7 @@ import trio
 from consensus.ids import Digest
 from node.exits import UnavailableError
 from pipeline.child import Child, child
+from pipeline.programs import python_command
 
 START_S: Final = 60.0
 ANSWER_S: Final = 60.0
@@ -50,8 +50,9 @@ class RunningSandbox(NamedTuple):
     def _post(self, path: str, fields: dict[str, object]) -> Any:
         endpoint = f"{self.url}/{path}"
         body = json.dumps(fields).encode()
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # $http_proxy may name another machine
         try:
-            with urllib.request.urlopen(endpoint, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own
+            with opener.open(endpoint, body, timeout=ANSWER_S) as answer:
                 return json.loads(answer.read())
         except urllib.error.HTTPError as error:
             error.close()
@@ -123,14 +124,7 @@ async def sandbox(
     Without `block_ms` it mines a block for each transaction, and on request. A new chain starts at `height`, such as
     `blocks.MAINNET_HEIGHT`. Raises UnavailableError if it does not start.
     """
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "node.testbed.sandbox",
-        str(folder),
-        *map(str, (port, block_ms, lag, height)),
-    ]
+    command = python_command("node.testbed.sandbox", folder, port, block_ms, lag, height)
     async with child(command, stdout=subprocess.PIPE, stderr=2) as process:
         output = process.process.stdout
         line = b""

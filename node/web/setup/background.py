@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 from collections.abc import Mapping
 from typing import Final, TypeVar
 
@@ -12,6 +11,7 @@ from node.exits import UnavailableError, UsageError, reason
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 from node.web.accounts import Accounts
+from pipeline.programs import python_command
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
@@ -34,7 +34,7 @@ class BackgroundDaemon:
         """
         home = self._home
         readable, writable = os.pipe()
-        command = [sys.executable, "-P", "-m", "node", "run", "--standalone", "--home", str(home.path)]
+        command = python_command("node", "run", "--standalone", "--home", home.path)
         try:
             with open(writable, "wb") as pipe:
                 pipe.write(phrase or b"")  # at most 64 KiB, which fits in the pipe buffer

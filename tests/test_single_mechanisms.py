@@ -1,0 +1,62 @@
+"""House rules: one way to start and enter a Python process, one handover of keys, and one backoff."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parent.parent
+PROGRAMS = {"node/__main__.py", "netsim/__main__.py"}
+"""Installed scripts call their `main` directly, so it installs the guard itself."""
+DELAY = r"[\w.]*(?i:delay|pause|wait|retry|backoff|again|sleep)\w*"
+
+RULES = {
+    # The remedy, the pattern, exactly the files that may contain it, and examples of violations.
+    "start Python with pipeline.programs.python_command": (
+        r"sys\.executable\b|\bmultiprocessing\b|ProcessPool|[\[(]\s*\"python3?\",",
+        {
+            "pipeline/programs.py",
+            "node/sharing/host/virtual_desktop.py",  # one line with -I, which becomes the desktop's session
+            *("node/appliance/oci.py", "node/appliance/venv.py"),  # compileall with -I
+            *("netsim/__main__.py", "node/appliance/installed_versions.py", "node/testbed/demo.py"),  # only its path
+        },
+        ['[sys.executable, "-m", "node"]', '["python3", "-m", "node"]', "import multiprocessing"],
+    ),
+    "enter a process with pipeline.programs.enter": (
+        r'__name__ == "__main__":\n(?!(    os\.umask.*\n)?    enter\()',
+        PROGRAMS,
+        ['if __name__ == "__main__":\n    main()\n'],
+    ),
+    "leave the guard to the entry point, so that it is never installed in another's program": (
+        r"(?<!def )forbid_leaks\(",
+        {"pipeline/programs.py", *PROGRAMS},
+        ["forbid_leaks()"],
+    ),
+    "hand keys to a child with node.wallet.child_keys": (
+        r"seal_vault\(replace\(.*None\), None\)|open_vault\((bytes\.fromhex|\w+\.read\(\))",
+        {"node/wallet/child_keys.py"},
+        ["seal_vault(replace(secrets, eras=None), None)", "open_vault(pipe.read(), None)"],
+    ),
+    "double a delay with consensus.backoff": (
+        (
+            rf"\b{DELAY} (\*= 2\b|<<|\* 2 ?\*\*|\* \(1 <<)|\b2 ?\*\* ?(min\(|attempt|fail|tries)"
+            rf"|\b(?P<delay>{DELAY}) = .*(\b2 \* (?P=delay)\b|(?P=delay) \* 2\b)"
+            r"|\b(?P<any>[\w.]+) = .*min\((2 \* (?P=any)|(?P=any) \* 2),"
+        ),
+        {"consensus/backoff.py"},
+        ["pause *= 2", "n = min(2 * n, MOST)", "wait = min(MOST, wait * 2)", "retry_ms << n", "sleep(2**attempt)"],
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def sources():
+    paths = [path for package in ("consensus", "pipeline", "node", "netsim") for path in (ROOT / package).rglob("*.py")]
+    return {path.relative_to(ROOT).as_posix(): path.read_text() for path in paths}
+
+
+@pytest.mark.parametrize("remedy", RULES)
+def test_mechanism_exists_once(sources, remedy):
+    pattern, allowed, violations = RULES[remedy]
+    assert [text for text in violations if not re.search(pattern, text)] == []
+    assert {path for path, text in sources.items() if re.search(pattern, text)} == allowed, remedy
