@@ -6,9 +6,52 @@ from node.alerts import ALERT
 from node.alerts.state import HEALTH_STATE
 from node.files.failures import FAILURE
 from node.files.state_file import StateFile
+from node.home.data_directory import KEYS_SINCE
+from node.home.peer_names import PEER_NAME
+from node.net.contacts import CONTACTS, INVITED_CONTACTS
+from node.net.traffic import TRAFFIC
+from node.network_spec.membership import FORMER_NETWORK, NETWORK, NEXT_NETWORK
+from node.payouts.address_requests.request_files import ADDRESS_REQUEST
+from node.payouts.batches.inbox import RECEIVED_BATCH, SIGNED_BATCH, UNFINISHED_BATCH
+from node.payouts.batches.send_problems import SEND_PROBLEM
+from node.payouts.books.cashbook import CASHBOOK_PAGE
+from node.payouts.books.received import PAYMENTS_SEEN
+from node.payouts.payrolls.due_file import DUE_PERIODS
+from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
+from node.payouts.stages.stage_change import APPLIED_STAGES
+from node.transport_setup import ONION_KEYS, ONION_SEED
+from node.updates.preferences import UPDATE_PREFERENCES
+from node.wallet.eras import VOTING_KEYS
+from node.wallet.passphrases import NODE_ID
+from node.wallet.tpm import TPM_PASSPHRASE
 
 STATE_FILES: Final[tuple[StateFile[object], ...]] = (
+    ADDRESS_REQUEST,
     ALERT,
+    APPLIED_STAGES,
+    CASHBOOK_PAGE,
+    CONTACTS,
+    DUE_PERIODS,
     FAILURE,
+    FORMER_NETWORK,
     HEALTH_STATE,
+    INVITED_CONTACTS,
+    KEYS_SINCE,
+    NETWORK,
+    NEXT_NETWORK,
+    NODE_ID,
+    ONION_KEYS,
+    ONION_SEED,
+    PAYMENTS_SEEN,
+    PAYROLL,
+    PEER_NAME,
+    RECEIVED_BATCH,
+    SEND_PROBLEM,
+    SIGNED_BATCH,
+    TAKEN_PAYROLL,
+    TPM_PASSPHRASE,
+    TRAFFIC,
+    UNFINISHED_BATCH,
+    UPDATE_PREFERENCES,
+    VOTING_KEYS,
 )

@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
 import trio
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.control.client import ask
@@ -61,6 +60,10 @@ from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
     from node.tron.worker_client import Tron
+from contextlib import suppress
+
+from node.exits import explain_os_errors
+from node.files.state_file import Content_co, DamagedConfigurationError, OnDamage, StateFile
 from pipeline import durable
 
 SEED_BYTES = 32
@@ -185,17 +188,28 @@ def own_address(home: Home, carrier: Carrier) -> str:
     return format_multiaddr(multiaddr(onion_of(onion_keys(home).current)))
 
 
+def _parse_seed(data: bytes) -> bytes:
+    if len(data) != SEED_BYTES:
+        raise ValueError(f"a seed has {SEED_BYTES} bytes")
+    return data
+
+
+def _parse_onion_keys(data: bytes) -> OnionKeys:
+    return OnionKeys(data) if len(data) == SEED_BYTES else unpack(OnionKeys, data)
+
+
+_NEW_ADDRESS: Final = "run `rm {file}` to generate a new onion address"
+ONION_KEYS: Final = StateFile(
+    "onion", _parse_onion_keys, OnDamage.REFUSE, "this node has no address", _NEW_ADDRESS, DamagedConfigurationError
+)
+ONION_SEED: Final = StateFile(
+    "*.onion", _parse_seed, OnDamage.REFUSE, "its onion service cannot start", _NEW_ADDRESS, DamagedConfigurationError
+)
+
+
 def onion_keys(home: Home) -> OnionKeys:
-    """Load the node's onion keys, creating them on first use. Raises UnavailableError if they cannot be stored."""
-    kept = _read_or_create_key(home.onion)
-    if len(kept) == SEED_BYTES:
-        return OnionKeys(kept)
-    try:
-        return unpack(OnionKeys, kept)
-    except MalformedError as error:
-        raise UsageError(
-            f"{home.onion} is damaged (it holds this node's onion keys): remove it to generate a new onion address"
-        ) from error
+    """Load the node's onion keys, creating them on first use. Raises UsageError or UnavailableError."""
+    return _read_or_create_key(ONION_KEYS, home.onion)
 
 
 def onion_since(home: Home, keys: OnionKeys) -> Millis:
@@ -254,27 +268,17 @@ def save_onion_keys(home: Home, keys: OnionKeys) -> None:
 
 def onion_seed(file: Path) -> bytes:
     """Load a non-rotating onion service's seed, creating it on first use. Raises UsageError or UnavailableError."""
-    seed = _read_or_create_key(file)
-    if len(seed) != SEED_BYTES:
-        raise UsageError(
-            f"{file} is damaged (expected an onion key seed of {SEED_BYTES} bytes): "
-            "remove it to generate a new onion address"
-        )
-    return seed
+    return _read_or_create_key(ONION_SEED, file)
 
 
-def _read_or_create_key(file: Path) -> bytes:
+def _read_or_create_key(kind: StateFile[Content_co], file: Path) -> Content_co:
     """Read a key file, first creating it with a new seed if it does not exist."""
-    try:
-        durable.create(file, os.urandom(SEED_BYTES), 0o600)
-    except FileExistsError:
-        pass
-    except OSError as error:
-        raise UnavailableError(f"{file} cannot be written: {error.strerror}") from error
-    try:
-        return file.read_bytes()
-    except OSError as error:
-        raise UnavailableError(f"{file} cannot be read: {error.strerror}") from error
+    if not os.path.lexists(file):
+        with explain_os_errors(f"{file} cannot be written"), suppress(FileExistsError):
+            durable.create(file, os.urandom(SEED_BYTES), 0o600)
+    if (key := kind.read(file)) is None:
+        raise UnavailableError(f"{file} links to a file that does not exist: restore that file")
+    return key
 
 
 def onion_socks_endpoint(home: Home, config: Config) -> Endpoint:

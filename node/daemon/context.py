@@ -3,7 +3,6 @@
 import random
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from typing import Final
 
 from consensus.calendar import Timeline
@@ -26,7 +25,7 @@ from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
 from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
-from node.network_spec.membership import former_networks
+from node.network_spec.membership import former_network_ids
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of, replication_limits
 from node.overlay.consensus.agreement import participant_rows
@@ -163,8 +162,10 @@ class DaemonContext:
         now = wall_ms()
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
         if eras.is_new and (tried := load_key_test(home.drill)) is not None:
-            with suppress(OSError):  # the disk may be full
+            try:
                 save_key_test(home.drill, add_voting_key_fault(tried))
+            except OSError:  # the disk may be full, and the earlier success must not stand
+                home.drill.unlink(missing_ok=True)
         own = LocalKeys(
             self.me,
             secrets.identity,
@@ -212,7 +213,7 @@ class DaemonContext:
         chain_id = self.chain.executor.spec.chain_id
         secrets = (*opened.secrets.former, opened.secrets.account_key)
         outboxes = [Outbox(opened.store, chain, secret, chain_id, self.log) for secret in secrets]
-        former = [terms.network for terms in former_networks(opened.home.former_networks)]
+        former = former_network_ids(opened.home.former_networks)
         return SessionAnchorer(
             opened.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock, former
         )

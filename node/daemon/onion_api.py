@@ -4,6 +4,7 @@ new address is reachable ──→ key stored ──→ entry: new, old ── o
 """
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -12,6 +13,7 @@ from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
+from node.files.failures import clear_failure, report_failure
 from node.log import EventLog
 from node.network_spec import calls
 from node.tor.onion import Onion
@@ -28,6 +30,7 @@ class OnionRotator:
     `since` returns the time at which the current address was adopted. `publish` publishes the addresses in the peer
     directory, and may be called repeatedly with the same ones. `days` is the rotation interval, or 0 for never.
     `is_named` is true if the network file lists this address as a bootstrap node, which new nodes contact first.
+    `root` is the data directory.
     """
 
     def __init__(
@@ -39,6 +42,7 @@ class OnionRotator:
         publish: Callable[[tuple[Onion, ...]], None],
         log: EventLog,
         *,
+        root: Path,
         days: int,
         is_named: bool,
     ) -> None:
@@ -48,6 +52,7 @@ class OnionRotator:
         self._since = since
         self._publish = publish
         self._log = log
+        self._root = root
         self._days = days
         self._is_named = is_named
 
@@ -71,8 +76,11 @@ class OnionRotator:
                     await self._rotate(emergency=False)
                 except (RotationUnderwayError, NewOnionUnreachableError, OSError) as error:
                     self._log.warning("onion.stays", reason=str(error), mend="the rotation is retried in an hour")
+                    report_failure(self._root, "onion", f"the onion address was not rotated on schedule: {error}")
                 else:
                     continue
+            else:
+                clear_failure(self._root, "onion")
             with trio.move_on_after(CHECK_INTERVAL_S):
                 await changed.wait()
 

@@ -71,8 +71,11 @@ class StateFile(Generic[Content_co]):
     def read_strictly(self, file: Path) -> Content_co | None:
         """Return a file's content, or None if it is absent. Raise DamagedFileError for any damage."""
         try:
-            with file.open("rb") as opened:
-                data = opened.read(self.bytes_max)
+            if self.bytes_max is None:
+                data = file.read_bytes()
+            else:
+                with file.open("rb") as opened:
+                    data = opened.read(self.bytes_max)
         except FileNotFoundError:
             return None
         except OSError as error:

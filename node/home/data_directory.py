@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
+from node.console import shell_word
 from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.files.state_file import OnDamage, StateFile
 from node.home import mounts, ownership
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, validate
@@ -23,6 +25,15 @@ from pipeline import durable
 from pipeline.clock import wall_ms
 
 HOME_VERSION: Final = 1
+
+
+def _parse_since(data: bytes) -> int:
+    if not data.endswith(b"\n"):
+        raise ValueError("a truncated number would be too early")
+    return int(data)
+
+
+KEYS_SINCE: Final = StateFile("since", _parse_since, OnDamage.REBUILD, "the node may wait longer to vote after a move")
 
 
 class _HomePath:
@@ -276,9 +287,8 @@ class Home:
         A directory that was restored or is from an earlier release has no such time yet. It gets the present one,
         because too late a time only makes the node wait.
         """
-        with suppress(OSError, ValueError):
-            if (text := self.since.read_text(encoding="utf-8")).endswith("\n"):  # a truncated number would be too early
-                return int(text)
+        if (since := KEYS_SINCE.read(self.since)) is not None:
+            return since
         now = wall_ms()
         with suppress(OSError):
             self.since.write_text(f"{now}\n", encoding="utf-8")
@@ -305,11 +315,14 @@ class Home:
             raise UsageError(f"{self.path} is a file, not a data directory: name a directory with --home")
         if (closed := ownership.find_inaccessible(self.path)) is not None:
             raise UnavailableError(ownership.ownership_message(self.path, closed))
+        remedy = f"run `echo {HOME_VERSION} > {shell_word(self.version)}`"
         try:
-            text = self.version.read_text(encoding="utf-8")
+            text = self.version.read_bytes()
         except FileNotFoundError:
             if (mount := mounts.missing_mount(self.path)) is not None:
                 raise UnavailableError(mounts.unmounted_message(self.path, mount), ErrorId.DIRECTORY_MISSING) from None
+            if os.path.exists(self.vault) and self.interrupted_restore() is None:
+                raise UnavailableError(f"{self.version} is missing: {remedy}") from None
             raise UnavailableError(
                 self.interrupted_restore()
                 or (
@@ -319,10 +332,10 @@ class Home:
             ) from None
         except OSError as error:
             raise UnavailableError(
-                f"{self.path} cannot be read ({reason(error)}): check its owner and permissions"
+                f"{self.version} cannot be read ({reason(error)}): check its owner and permissions"
             ) from error
         if not text.strip().isdigit():
-            raise UsageError(f"{self.version} is damaged: it should contain the number {HOME_VERSION}")
+            raise UsageError(f"{self.version} is damaged: {remedy}")
         if int(text) > HOME_VERSION:
             raise UsageError(
                 f"{self.path} was written by a newer lucid-node (layout {int(text)}, "

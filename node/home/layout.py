@@ -46,8 +46,11 @@ class Journals:
         return directory
 
     def directories(self) -> list[Path]:
-        """Return the existing journal directories, sorted by session ID."""
-        return sorted(path for path in self.path.glob("?" * 64) if path.is_dir()) if self.path.exists() else []
+        """Return the existing journal directories, sorted by session ID. Raise OSError if they cannot be listed."""
+        try:
+            return sorted(path for path in self.path.iterdir() if len(path.name) == 64 and path.is_dir())
+        except FileNotFoundError:
+            return []
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,11 @@ to no peer, and are not part of any recording or proof.
 """
 
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from node.exits import ErrorId, UsageError, explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.ordinary_text import is_ordinary_line, normalise_text
 from node.value_parsers import line
 from pipeline import durable
@@ -21,6 +21,15 @@ NAME_MAX: Final = 64
 _NODE_ID: Final = re.compile("[0-9a-f]{64}")
 
 
+def _parse(data: bytes) -> str:
+    if not (name := data.decode().strip()) or not _is_valid(name):
+        raise ValueError("not a name")
+    return name
+
+
+PEER_NAME: Final = StateFile("names/*", _parse, OnDamage.IGNORE, "that node is shown without its name")
+
+
 class PeerNames:
     """The names in one directory, by node ID in hex."""
 
@@ -29,10 +38,9 @@ class PeerNames:
 
     def get(self, node: str) -> str:
         """Return a node's name, or an empty string if it has none or its file is damaged."""
-        with suppress(OSError, UnicodeDecodeError):
-            if _NODE_ID.fullmatch(node) and _is_valid(name := (self._folder / node).read_bytes().decode().strip()):
-                return name
-        return ""
+        if not _NODE_ID.fullmatch(node):
+            return ""
+        return PEER_NAME.read(self._folder / node) or ""
 
     def title(self, node: str, digits: int = 12) -> str:
         """Return the first digits of a node's ID, preceded by its name if it has one."""

@@ -10,7 +10,7 @@ from typing import Final
 
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import Home
-from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
+from node.net.contacts import CONTACTS, MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, former_network_file, joined_network, network_of, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
@@ -65,7 +65,10 @@ def needs_move(home: Home, terms: NetworkTerms) -> bool:
     is_return = former_network_file(home.former_networks, terms.network).exists()
     if not home.network.exists():
         return is_return
-    if not home.provisional.exists() or read_contacts(home.contacts):
+    if not home.provisional.exists():
+        return False
+    known = CONTACTS.read_strictly(home.contacts)  # a damaged file does not show that there are no other members
+    if known is not None and known.contacts:
         return False
     return network_of(home) != terms.network and (is_return or home.store.exists() or _was_used(home))
 

@@ -21,9 +21,10 @@ from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import genesis_trust
 from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
+from node.files.failures import clear_failure
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import law_of
-from node.network_spec.membership import former_network_file, joined_network, load
+from node.network_spec.membership import NEXT_NETWORK, former_network_file, joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.sessions import parts
 from node.sessions.deletions.queries import LEAVING
@@ -49,7 +50,7 @@ _SET_ASIDE: Final = {
 
 def next_network(home: Home) -> NetworkTerms | None:
     """Return the destination of the unfinished move, or None for standalone use. Raises OSError, CommandError."""
-    return load(home.next_network)[1] if home.next_network.stat().st_size else None
+    return NEXT_NETWORK.read(home.next_network) if home.next_network.stat().st_size else None
 
 
 async def finish_move(home: Home, store: Store) -> None:
@@ -149,6 +150,8 @@ async def _clear(home: Home, store: Store) -> None:
     await trio.to_thread.run_sync(_empty, home.chain)
     for file in (home.leaving, home.provisional):
         file.unlink(missing_ok=True)
+    for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic"):  # they may never run again
+        clear_failure(home.path, activity)
 
 
 async def _put_back(home: Home, store: Store, network: Network) -> None:

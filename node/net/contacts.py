@@ -11,12 +11,13 @@ Source: docs/reference/network.md.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import Most, Size, pack, unpack
+from node.files.state_file import OnDamage, StateFile
 from node.overlay.feeds.advert import ADDRESSES_MAX
 from pipeline import durable
 
@@ -54,12 +55,16 @@ class ContactList:
     contacts: Annotated[tuple[MemberContact, ...], Most(CONTACTS_MAX)]
 
 
+CONTACTS: Final = StateFile(
+    "contacts", partial(unpack, ContactList), OnDamage.REBUILD, "the members' addresses must be learned again"
+)
+INVITED_CONTACTS: Final = replace(CONTACTS, pattern="contacts.invited")
+
+
 def read_contacts(file: Path) -> tuple[MemberContact, ...]:
     """Return the contacts in a file. A missing or damaged file has none, because the peer directory refills it."""
-    try:
-        return unpack(ContactList, file.read_bytes()).contacts
-    except (OSError, MalformedError):
-        return ()
+    stored = CONTACTS.read(file)
+    return () if stored is None else stored.contacts
 
 
 def write_contacts(file: Path, contacts: tuple[MemberContact, ...]) -> None:

@@ -6,13 +6,14 @@ when the daemon stops, as the line `YYYY-MM RECEIVED SENT`.
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
+from node.files.failures import reporting_failure
+from node.files.state_file import OnDamage, StateFile
 from node.log import EventLog
 from node.overlay.expected_traffic import MONTH_MS
 from node.overlay.replica_protocol.limits import Shedding
@@ -31,6 +32,15 @@ class MonthlyTraffic(NamedTuple):
     month: str
     received: int = 0
     sent: int = 0
+
+
+def _parse(data: bytes) -> MonthlyTraffic:
+    if not (match := re.fullmatch(rb"(\d{4}-\d\d) (\d{1,20}) (\d{1,20})\n", data)):
+        raise ValueError("not a month and two counts")
+    return MonthlyTraffic(match[1].decode(), int(match[2]), int(match[3]))
+
+
+TRAFFIC: Final = StateFile("traffic", _parse, OnDamage.REBUILD, "this month's traffic is counted from zero")
 
 
 class TrafficMeter:
@@ -56,7 +66,7 @@ class TrafficMeter:
         self._now = now
         self._log = log
         self._counted = carried()
-        self._used = self._saved = _load(file)
+        self._used = self._saved = TRAFFIC.read(file) or MonthlyTraffic("")
         self.shedding = Shedding.NONE
         self._warned = "", Shedding.NONE
 
@@ -102,18 +112,10 @@ class TrafficMeter:
 
     def _save(self, used: MonthlyTraffic) -> None:
         if used != self._saved:
-            with suppress(OSError):  # a full or failing disk has its own alerts, and the count continues in memory
+            with reporting_failure(self._file.parent, "traffic", "this month's traffic cannot be saved"):
                 durable.replace(self._file, f"{used.month} {used.received} {used.sent}\n".encode())
                 self._saved = used
 
 
 def _next_month(now: datetime) -> datetime:
     return datetime(now.year + now.month // 12, now.month % 12 + 1, 1, tzinfo=UTC)
-
-
-def _load(file: Path) -> MonthlyTraffic:
-    """Read the saved count. A missing or damaged file counts as no traffic."""
-    with suppress(OSError):
-        if match := re.fullmatch(rb"(\d{4}-\d\d) (\d{1,20}) (\d{1,20})\n", file.read_bytes()):
-            return MonthlyTraffic(match[1].decode(), int(match[2]), int(match[3]))
-    return MonthlyTraffic("")

@@ -1,12 +1,18 @@
 """The network file of the network that a node has joined. It is verified whenever it is read."""
 
+import os
+import re
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
 from consensus.signing import KeyPair
-from node.exits import UnavailableError, UsageError
+from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.files.input_files import read_input
+from node.files.state_file import DamagedConfigurationError, OnDamage, StateFile
 from node.home.data_directory import Home
 from node.home.settings import AUTO
 from node.network_spec import network_file
@@ -37,6 +43,30 @@ def parse_network_file(data: bytes, file: str) -> tuple[Signed, network_file.Net
         ) from error
 
 
+NETWORK: Final = StateFile(
+    "network",
+    lambda data: parse_network_file(data, "network")[1],
+    OnDamage.REFUSE,
+    "this node does not know its network",
+    "get the network file from a member or a backup, and run `cp FILE {file}`",
+    DamagedConfigurationError,
+)
+FORMER_NETWORK: Final = replace(
+    NETWORK,
+    pattern="networks/*/network",
+    on_damage=OnDamage.IGNORE,
+    effect="the anchors from that former network cannot be proved",
+)
+NEXT_NETWORK: Final = StateFile(
+    "network.next",
+    lambda data: NETWORK.parse(data) if data else None,
+    OnDamage.REFUSE,
+    "the move to another network cannot finish",
+    NETWORK.remedy,
+    DamagedConfigurationError,
+)
+
+
 def sign_terms(terms: network_file.NetworkTerms, identity: KeyPair) -> Signed:
     """Sign a network specification. Raises UsageError if other nodes would reject it."""
     try:
@@ -62,7 +92,7 @@ def no_network_error(what: str) -> UnavailableError:
 
 def terms_in(file: Path) -> network_file.NetworkTerms | None:
     """Return the specification in a node's network file, or None if it is absent. Raises as `load` does."""
-    return load(file)[1] if file.exists() else None
+    return NETWORK.read(file)
 
 
 def former_network_file(folder: Path, network: Network) -> Path:
@@ -70,9 +100,19 @@ def former_network_file(folder: Path, network: Network) -> Path:
     return folder / network.hex() / "network"
 
 
+def former_network_ids(folder: Path) -> list[Network]:
+    """Return the networks that a node has left, even if their files are damaged. Raises UnavailableError."""
+    with explain_os_errors(f"{folder} cannot be read"), suppress(FileNotFoundError):
+        names = sorted(filter(re.compile("[0-9a-f]{64}").fullmatch, os.listdir(folder)))
+        networks = (Network(bytes.fromhex(name)) for name in names)
+        return [network for network in networks if former_network_file(folder, network).exists()]
+    return []
+
+
 def former_networks(folder: Path) -> list[network_file.NetworkTerms]:
-    """Return the networks that a node has left at some time, the oldest first. Raises as `load` does."""
-    return sorted((load(file)[1] for file in folder.glob("*/network")), key=lambda terms: terms.genesis.created)
+    """Return the networks that a node has left and whose files are intact, the oldest first."""
+    intact = filter(None, map(FORMER_NETWORK.read, folder.glob("*/network")))
+    return sorted(intact, key=lambda terms: terms.genesis.created)
 
 
 def network_of(home: Home) -> Network:

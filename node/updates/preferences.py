@@ -1,15 +1,15 @@
 """The owner's update preferences. The updater, which runs as root, reads them from the data directory."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
-from node.exits import UnavailableError, explain_os_errors
-from node.files.input_files import read_input
+from node.exits import explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.home.ownership import as_owner
 from pipeline import durable
 from pipeline.clock import wall_ms
@@ -26,12 +26,19 @@ class UpdatePreferences:
     """When the owner last requested an immediate update."""
 
 
+UPDATE_PREFERENCES: Final = StateFile(
+    "updates",
+    partial(unpack, UpdatePreferences),
+    OnDamage.REFUSE,
+    "no update is installed",
+    "run `rm {file}`, or `lucid-node update pin VERSION` to stay at a version",
+    bytes_max=1000,
+)
+
+
 def load_preferences(file: Path) -> UpdatePreferences:
-    """Load the preferences; the defaults if they are missing or unreadable."""
-    try:
-        return unpack(UpdatePreferences, read_input(file, 1000, "wish"))
-    except (UnavailableError, MalformedError):
-        return UpdatePreferences()
+    """Load the preferences; the defaults if there are none. Raises DamagedFileError, because a pin may be lost."""
+    return UPDATE_PREFERENCES.read(file) or UpdatePreferences()
 
 
 def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
@@ -42,9 +49,8 @@ def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
 
 def request_update(file: Path, pinned: str | None = None) -> Millis:
     """Ask the updater to run now, and to stay at `pinned` if it is given. Return the time of the request."""
-    known = load_preferences(file)
     now = wall_ms()
-    store_preferences(file, UpdatePreferences(pinned or known.pinned, now))
+    store_preferences(file, UpdatePreferences(pinned or load_preferences(file).pinned, now))
     return now
 
 

@@ -6,8 +6,9 @@ from typing import Final, TypedDict
 from node.alerts.findings import Finding
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS
+from node.files.state_file import DamagedFileError
 from node.home.data_directory import Home
-from node.updates.preferences import load_preferences
+from node.updates.preferences import UpdatePreferences, load_preferences
 from pipeline.clock import wall_ms
 
 REPORTED_MS: Final = 14 * 24 * HOUR_MS
@@ -45,7 +46,10 @@ class UpdateStatus(TypedDict):
 def update_status(home: Home, versions: Versions) -> UpdateStatus:
     """Return the update status, as `update status --json` prints it."""
     state = versions.state()
-    wish = load_preferences(home.updates)
+    try:
+        wish, trouble = load_preferences(home.updates), state.trouble
+    except DamagedFileError as error:
+        wish, trouble = UpdatePreferences(), str(error)
     running = versions.running
     return {
         "follows": state.source or None,
@@ -54,7 +58,7 @@ def update_status(home: Home, versions: Versions) -> UpdateStatus:
         "is_newest": bool(running) and running == state.newest,
         "turn": state.turn,
         "looked": state.looked or None,
-        "trouble": state.trouble or None,
+        "trouble": trouble or None,
         "waits": state.waits or None,
         "pinned": wish.pinned or None,
         "asked": wish.now > state.asked,

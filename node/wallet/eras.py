@@ -31,7 +31,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
 from consensus.records import pack, unpack
 from consensus.signing import EraKeys, KeyPair, domain
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError
+from node.files.state_file import OnDamage, StateFile
 from node.wallet.vault import DrawnKeys, EraSecrets
 from pipeline import durable
 from pipeline.sealing.seal import expand, extract
@@ -42,6 +43,22 @@ ERAS_KEPT: Final = 3
 
 _NONCE: Final = 24
 _MOVED: Final = "moved"
+
+
+def _check_length(data: bytes) -> bytes:
+    """Check what can be checked without the key: there is room for a nonce, a seed and an authentication tag."""
+    if len(data) < _NONCE + 32 + 16:
+        raise ValueError("the file is truncated")
+    return data
+
+
+VOTING_KEYS: Final = StateFile(
+    "eras/seed",
+    _check_length,
+    OnDamage.REFUSE,
+    "this node cannot use its voting keys",
+    "run `rm {file}`, and the node will register again",
+)
 
 
 class EraKeyFiles:
@@ -151,16 +168,16 @@ class EraKeyFiles:
 
     def _open(self, file: Path, name: str, network: Network) -> bytes:
         label, key = _file_key(name, self._identity, network)
-        try:
-            data = file.read_bytes()
-        except OSError as error:
-            raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
-        try:
-            return crypto_aead_xchacha20poly1305_ietf_decrypt(data[_NONCE:], label, data[:_NONCE], key)
-        except (CryptoError, ValueError) as error:
-            raise UnavailableError(
-                f"{file} is damaged, or belongs to another identity: remove it, and the node will register again"
-            ) from error
+
+        def decrypt(data: bytes) -> bytes:
+            try:
+                return crypto_aead_xchacha20poly1305_ietf_decrypt(data[_NONCE:], label, data[:_NONCE], key)
+            except CryptoError as error:
+                raise ValueError("the file is damaged, or belongs to another identity") from error
+
+        if (content := replace(VOTING_KEYS, parse=decrypt).read(file)) is None:
+            raise UnavailableError(f"{file} was removed while it was being read: try again")
+        return content
 
     def _drawn_files(self) -> list[Path]:
         """Return the files with random keys of an earlier release, oldest era first."""

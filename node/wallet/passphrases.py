@@ -17,6 +17,7 @@ from node.admin_log.unlocked import offer_identity, offered_identity
 from node.console import Console, is_in_background
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
+from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, passphrase_file
 from node.runtime import portability
 from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
@@ -290,10 +291,19 @@ def _saved_by_editors(phrase: bytes) -> list[bytes]:
     return variants
 
 
+def _parse_node_id(data: bytes) -> NodeId:
+    if len(node := bytes.fromhex(data.decode())) != 32:
+        raise ValueError("a node ID has 32 bytes")
+    return NodeId(node)
+
+
+NODE_ID: Final = StateFile("node-id", _parse_node_id, OnDamage.IGNORE, "this node's ID is known only from its vault")
+
+
 def public_node_id(home: Home) -> NodeId | None:
     """Return this node's ID if it can be read without a passphrase."""
-    with suppress(OSError, ValueError):
-        return NodeId(bytes.fromhex(home.node_id.read_text(encoding="utf-8")))
+    if (node := NODE_ID.read(home.node_id)) is not None:
+        return node
     with suppress(CommandError):
         if not needs_passphrase(vault := vault_bytes(home)):
             return NodeId(open_vault(vault, None).identity.public)

@@ -12,6 +12,7 @@ Source: TCG PC Client Platform Firmware Profile; tpm2-tools(1).
 import os
 import subprocess
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated, ClassVar, Final
@@ -19,9 +20,9 @@ from typing import Annotated, ClassVar, Final
 from nacl import bindings
 from nacl.exceptions import CryptoError
 
-from consensus.encoding import MalformedError
 from consensus.records import Most, Size, pack, unpack
 from node.exits import UnavailableError, explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 from pipeline.system_packages import install_command
 
@@ -54,6 +55,11 @@ class TpmSealed:
     sealed: Annotated[bytes, Most(1 << 17)]
 
 
+TPM_PASSPHRASE: Final = StateFile(
+    "vault.tpm", partial(unpack, TpmSealed), OnDamage.REFUSE, "the vault does not unlock by itself", _AGAIN
+)
+
+
 def seal(file: Path, passphrase: bytes) -> None:
     """Encrypt a passphrase under a new key that the TPM seals, and write both to a file. Raises UnavailableError."""
     key = os.urandom(32)
@@ -76,10 +82,8 @@ def seal(file: Path, passphrase: bytes) -> None:
 
 def unseal(file: Path) -> bytes:
     """Return the passphrase. Raises UnavailableError, with a remedy, if the TPM does not release the key."""
-    try:
-        sealed = unpack(TpmSealed, file.read_bytes())
-    except (OSError, MalformedError) as error:
-        raise UnavailableError(f"{file} cannot be read ({error}): {_AGAIN}") from error
+    if (sealed := TPM_PASSPHRASE.read(file)) is None:
+        raise UnavailableError(f"{file} is missing: {_AGAIN}")
     with TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "public").write_bytes(sealed.public)

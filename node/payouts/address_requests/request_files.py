@@ -1,13 +1,24 @@
 """The payout address requests that a node stores in HOME/payrolls/requests, one file per account."""
 
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis, Network
-from consensus.records import pack
-from node.exits import UnavailableError, explain_os_errors, reason
+from consensus.records import pack, unpack
+from node.exits import explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.payouts.batches.batch import PayoutAddress, read_address
 from pipeline import durable
+
+ADDRESS_REQUEST: Final = StateFile(
+    "payrolls/requests/*.wish",
+    partial(unpack, PayoutAddress),
+    OnDamage.REFUSE,
+    "a payment could go to an address that its recipient has given up",
+    "run `rm {file}`, and ask that account's owner to repeat `lucid-node payout set-address ADDRESS` before payday",
+)
 
 
 def request_file(folder: Path, account: Address) -> Path:
@@ -16,15 +27,9 @@ def request_file(folder: Path, account: Address) -> Path:
 
 
 def load_request(folder: Path, network: Network, books: int, account: Address) -> PayoutAddress | None:
-    """Return an account's stored request for these books, if there is an intact one. Raises UnavailableError."""
-    file = request_file(folder, account)
-    try:
-        request = read_address(network, file.read_bytes())
-    except (FileNotFoundError, MalformedError):
-        return None
-    except OSError as error:
-        raise UnavailableError(f"cannot read {file}: {reason(error)}") from error
-    return request if (request.account, request.books) == (account, books) else None
+    """Return an account's stored request for these books, if there is one. Raises UnavailableError."""
+    request = replace(ADDRESS_REQUEST, parse=partial(read_address, network)).read(request_file(folder, account))
+    return request if request is not None and (request.account, request.books) == (account, books) else None
 
 
 def store_request(folder: Path, request: PayoutAddress) -> None:

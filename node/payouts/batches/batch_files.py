@@ -27,7 +27,7 @@ from node.payouts.batches.batch import (
     read_batch,
     transactions,
 )
-from node.payouts.batches.inbox import BatchStep, batch_id, list_batches, next_batch
+from node.payouts.batches.inbox import RECEIVED_BATCH, SIGNED_BATCH, BatchStep, batch_id, list_batches, next_batch
 from node.payouts.calls import PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
 from node.payouts.multisig.treasury import check_is_signer
 from node.wallet.signers import SignerChoice, sign_all, signer
@@ -122,10 +122,10 @@ def review_batch(home: Home, batch: LoadedBatch) -> ReviewedBatch:
 def find_rivals(home: Home, file: BatchFile) -> list[BatchFile]:
     """Return the other live batches with some of these payments that this node has signed or received signed."""
     accounts = {payment.account for payment in file.batch.payments if is_ready(payment)}
-    known = (waiting.file for folder in (home.inbox, home.signed_batches) for waiting in list_batches(folder))
+    known = (*RECEIVED_BATCH.read_all(home.inbox), *SIGNED_BATCH.read_all(home.signed_batches))
     rivals = {
         other.batch: other
-        for other in known
+        for _, other in known
         if other.approvals and other.batch != file.batch and other.batch.expires > wall_ms()
         if other.batch.month == file.batch.month and other.batch.routers == file.batch.routers
         if any(is_ready(payment) and payment.account in accounts for payment in other.batch.payments)
@@ -147,9 +147,9 @@ def sign_batch(
 
 def _remember_signed(folder: Path, file: BatchFile) -> None:
     with explain_os_errors(f"cannot write to {folder}"):
-        for earlier in list_batches(folder):
-            if earlier.file.batch.expires <= wall_ms():
-                earlier.path.unlink(missing_ok=True)
+        for path, earlier in SIGNED_BATCH.read_all(folder):
+            if earlier.batch.expires <= wall_ms():
+                path.unlink(missing_ok=True)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         durable.replace(folder / f"{batch_id(file)[:16]}.batch", pack(file))
 

@@ -21,9 +21,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.exits import CheckFailedError, UnavailableError, explain_os_errors
+from node.files.state_file import DamagedFileError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches import batch
+from node.payouts.batches.inbox import UNFINISHED_BATCH
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
@@ -319,8 +321,9 @@ class PayoutSender:
     def _unfinished_batches(self) -> Iterator[batch.BatchFile]:
         for path in sorted(self._folder.glob("*" + SUFFIX)):
             try:
-                yield batch.read_batch(path.read_bytes())
-            except (OSError, MalformedError) as error:
+                if (file := UNFINISHED_BATCH.read_strictly(path)) is not None:
+                    yield file
+            except DamagedFileError as error:
                 self._log.warning("payout.damaged", file=str(path), reason=str(error), mend="prepare another batch")
 
     async def run(self) -> None:

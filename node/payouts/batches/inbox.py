@@ -7,8 +7,7 @@ Every signature is verified before it is stored. The payments themselves are ver
 batches are deleted.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
@@ -21,6 +20,7 @@ from consensus.ids import Address, Millis, Network
 from consensus.records import pack
 from consensus.signing import digest
 from node.exits import CheckFailedError, explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import (
     NEEDED,
@@ -40,6 +40,28 @@ AHEAD_MS: Final = 3_600_000
 """The tolerated clock skew. A batch from further in the future would count as the newest for days."""
 PAID: Final = ".paid"
 """The suffix of an empty file beside a batch whose payments TRON has shown as made."""
+
+RECEIVED_BATCH: Final = StateFile(
+    "payrolls/inbox/*.batch",
+    read_batch,
+    OnDamage.IGNORE,
+    "that batch cannot be signed or sent from this node",
+    "run `rm {file}`, and ask for the batch to be distributed again",
+)
+SIGNED_BATCH: Final = StateFile(
+    "payrolls/signed/*.batch",
+    read_batch,
+    OnDamage.REFUSE,
+    "this node cannot tell which payments you have signed already",
+    "run `rm {file}` a day after your last signature, when that batch has expired",
+)
+UNFINISHED_BATCH: Final = StateFile(
+    "payrolls/*.batch",
+    read_batch,
+    OnDamage.IGNORE,
+    "the rest of that batch is not sent",
+    "run `rm {file}`, and send the batch again or prepare another",
+)
 
 
 class BatchStep(Enum):
@@ -73,19 +95,13 @@ def batch_id(file: BatchFile) -> str:
 
 def list_batches(folder: Path) -> list[WaitingBatch]:
     """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
-    batches = [WaitingBatch(path, file) for path, file in _read(folder)]
+    batches = [WaitingBatch(path, file) for path, file in RECEIVED_BATCH.read_all(folder)]
     return sorted(batches, key=_rank, reverse=True)
 
 
 def _rank(waiting: WaitingBatch) -> tuple[int, int, int, str]:
     batch = waiting.file.batch
     return batch.made, sum(map(is_ready, batch.payments)), len(waiting.file.approvals), waiting.path.name
-
-
-def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
-    for path in sorted(folder.glob("*.batch")):
-        with suppress(OSError, MalformedError):  # just removed, or damaged; the other nodes will send it again
-            yield path, read_batch(path.read_bytes())
 
 
 def newest_batches(folder: Path) -> list[WaitingBatch]:
@@ -112,7 +128,7 @@ def next_batch(folder: Path, step: BatchStep | None, now: Millis) -> WaitingBatc
 def mark_paid(folder: Path, is_paid: Callable[[int, Address], bool]) -> set[int]:
     """Mark the batches in which every possible payment is made, and return their periods. Raises OSError."""
     periods = set[int]()
-    for path, file in _read(folder):
+    for path, file in RECEIVED_BATCH.read_all(folder):
         paid = [is_paid(file.batch.month, one.account) for one in file.batch.payments if is_ready(one)]
         if paid and all(paid) and not path.with_suffix(PAID).exists():
             path.with_suffix(PAID).touch(0o600)

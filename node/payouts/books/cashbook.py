@@ -5,21 +5,27 @@ is. Pages are written oldest first and each is valid by itself, so a crash only 
 """
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 import trio
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis, keccak256
 from consensus.records import pack, unpack
 from node.amounts import format_amount
 from node.exits import UnavailableError, explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.network_spec.payout_config import Payouts
 from node.payouts.books import income
 from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.payrolls.payroll import PeriodSpan
 from node.tron.worker_client import Tron
 from pipeline import durable
+
+CASHBOOK_PAGE: Final = StateFile(
+    "payrolls/cashbook/*/*.page", partial(unpack, CashbookPage), OnDamage.REBUILD, "that period is read from TRON again"
+)
 
 
 class Cashbook:
@@ -98,14 +104,8 @@ class Cashbook:
         return None
 
     async def _load(self, period: int) -> CashbookPage | None:
-        def read() -> CashbookPage | None:
-            try:
-                page = unpack(CashbookPage, (self._folder / f"{period}.page").read_bytes())
-            except (OSError, MalformedError):
-                return None  # it will be read from TRON again
-            return page if page.month == period else None
-
-        return await trio.to_thread.run_sync(read)
+        page = await trio.to_thread.run_sync(CASHBOOK_PAGE.read, self._folder / f"{period}.page")
+        return page if page is not None and page.month == period else None
 
     async def _store(self, pages: list[CashbookPage]) -> list[CashbookPage]:
         for page in pages:

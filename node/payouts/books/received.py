@@ -3,15 +3,16 @@
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
 import trio
 
-from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
 from consensus.records import Added, Most, Size, pack, unpack
 from node.exits import explain_os_errors
+from node.files.state_file import OnDamage, StateFile
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import part_id
 from node.tron.routers import PayoutReason, parse_paid_event
@@ -45,6 +46,11 @@ class PaymentsSeen:
     payments: Annotated[tuple[SeenPayment, ...], Most(1 << 16)]
 
 
+PAYMENTS_SEEN: Final = StateFile(
+    "payrolls/received", partial(unpack, PaymentsSeen), OnDamage.REBUILD, "your payments are read from TRON again"
+)
+
+
 async def find_payments(
     tron: Tron, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
 ) -> PaymentsSeen:
@@ -52,7 +58,7 @@ async def find_payments(
 
     `ours` must contain every payment ID that is possible by `until`; any other would be missed permanently.
     """
-    known = await trio.to_thread.run_sync(_read, file) or PaymentsSeen(since, ())
+    known = await trio.to_thread.run_sync(PAYMENTS_SEEN.read, file) or PaymentsSeen(since, ())
     while known.until < until:
         end = Millis(min(until, known.until + STEP_MS))
         payments = list(known.payments)
@@ -75,13 +81,6 @@ def _whole_of(part: Digest, earlier: Sequence[SeenPayment]) -> Digest:
     """Return the ID of the manual payment that a part continues, or else the part's own."""
     counts = Counter(payment.id for payment in earlier if payment.is_part)
     return next((name for name, count in counts.items() if part_id(name, count) == part), part)
-
-
-def _read(file: Path) -> PaymentsSeen | None:
-    try:
-        return unpack(PaymentsSeen, file.read_bytes())
-    except (OSError, MalformedError):
-        return None  # TRON will be scanned again
 
 
 def _write(file: Path, seen: PaymentsSeen) -> None:

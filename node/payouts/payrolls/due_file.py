@@ -2,12 +2,13 @@
 
 import json
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
 from node.amounts import format_amount
 from node.console import format_count, format_time
+from node.control.schema import json_as
+from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
 FILE: Final = "due"
@@ -28,6 +29,11 @@ class DuePeriod(TypedDict):
     """When TRON showed this, in Unix milliseconds."""
 
 
+DUE_PERIODS: Final = StateFile(
+    f"payrolls/{FILE}", json_as(list[DuePeriod]), OnDamage.REBUILD, "unpaid periods are not shown until the next check"
+)
+
+
 def store_due(folder: Path, periods: Sequence[DuePeriod]) -> None:
     """Replace the stored periods. Raises OSError."""
     if periods:
@@ -38,10 +44,7 @@ def store_due(folder: Path, periods: Sequence[DuePeriod]) -> None:
 
 def read_due(folder: Path, now: int) -> list[DuePeriod]:
     """Return the periods that were due at a recent check."""
-    with suppress(OSError, ValueError, AttributeError, TypeError):  # the next check writes the file again
-        stored: list[DuePeriod] = json.loads((folder / FILE).read_bytes())
-        return [due for due in stored if due.keys() >= DuePeriod.__required_keys__ and now - due["checked"] < SHOWN_MS]
-    return []
+    return [due for due in DUE_PERIODS.read(folder / FILE) or () if now - due["checked"] < SHOWN_MS]
 
 
 def describe_all_due(periods: Sequence[DuePeriod]) -> list[str]:

@@ -9,7 +9,8 @@ import trio
 
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import FeeRule
-from node.exits import CheckFailedError, CommandError, explain_os_errors
+from node.exits import CheckFailedError, CommandError
+from node.files.failures import reporting_failure
 from node.log import EventLog
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayrollPayment
@@ -71,7 +72,7 @@ class DueWatcher:
                 payroll = await payrolls.stored(period)
             if payroll is not None and (due := await self._due(payroll)) is not None:
                 periods.append(due)
-        with explain_os_errors(f"cannot write to {payrolls.folder}"):
+        with reporting_failure(payrolls.folder.parent, "payouts-due", "the unpaid periods cannot be saved"):
             await trio.to_thread.run_sync(self._store, periods)
         return periods
 

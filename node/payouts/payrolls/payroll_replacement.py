@@ -7,13 +7,28 @@ The rename decides. Whoever reads a payroll first completes the moves.
 
 import shutil
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Final
 
+from node.files.state_file import OnDamage, StateFile
+from node.payouts.payrolls.payroll import read_payroll
 from pipeline import durable
 
 _DECIDED: Final = "recomputed"
+PAYROLL: Final = StateFile(
+    "payrolls/*.payroll",
+    read_payroll,
+    OnDamage.IGNORE,
+    "that period must be calculated again",
+    "run `rm {file}`, then `lucid-node payroll show PERIOD`",
+)
+TAKEN_PAYROLL: Final = replace(
+    PAYROLL,
+    pattern="payrolls/*.taken",
+    remedy="run `rm {file}`, then `lucid-node payroll check FILE` with another node's payroll",
+)
 
 
 def replace_payrolls(folder: Path, files: Mapping[str, bytes], outdated: Sequence[Path]) -> Path:

@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 import trio
 
 from consensus.calendar import Timeline
-from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.amounts import format_amount, format_coins
@@ -42,10 +41,9 @@ from node.payouts.payrolls.payroll import (
     first_difference,
     largest_holders,
     payment_id,
-    read_payroll,
 )
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
-from node.payouts.payrolls.payroll_replacement import finish_replacement
+from node.payouts.payrolls.payroll_replacement import PAYROLL, finish_replacement
 from node.tron.worker_client import Tron
 from pipeline import durable
 
@@ -353,15 +351,9 @@ class PayrollCalculator:
     # ------------------------------------------------------------------ storage
 
     async def _load(self, period: int, kind: str) -> Payroll | None:
-        def read() -> Payroll | None:
-            try:
-                return read_payroll((self.folder / f"{period}.{kind}").read_bytes())
-            except (OSError, MalformedError):
-                return None  # it will be calculated again
-
         with explain_os_errors(f"cannot write to {self.folder}"):
             await trio.to_thread.run_sync(finish_replacement, self.folder)
-        return await trio.to_thread.run_sync(read)
+        return await trio.to_thread.run_sync(PAYROLL.read, self.folder / f"{period}.{kind}")
 
     async def _store(self, payroll: Payroll, kind: str) -> None:
         def write() -> None:

@@ -5,19 +5,19 @@ only paid periods that can be recomputed are those that the signers provably pai
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 import trio
 
-from consensus.encoding import MalformedError
 from consensus.ids import keccak256
 from consensus.records import pack
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
-from node.payouts.batches.batch import read_batch
+from node.files.state_file import OnDamage
 from node.payouts.batches.chain_state import find_paid
+from node.payouts.batches.inbox import RECEIVED_BATCH, UNFINISHED_BATCH
 from node.payouts.books.income import CloseProgress
 from node.payouts.payrolls.payroll import Payroll, payment_id, payroll_hash
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
@@ -151,9 +151,10 @@ class PayrollRecomputer:
         """Return the batches for the old payrolls. Refuse if a signed one could still be sent by any node."""
         hashes = {change.new.month: payroll_hash(change.new) for change in changes}
         batches = []
-        for path in sorted([*self._payrolls.folder.glob("*.batch"), *self._payrolls.folder.glob("inbox/*.batch")]):
-            with suppress(FileNotFoundError, MalformedError):  # just finished, or damaged and never sent
-                file = read_batch(path.read_bytes())
+        folder = self._payrolls.folder
+        for kind, directory in ((UNFINISHED_BATCH, folder), (RECEIVED_BATCH, folder / "inbox")):
+            # Another node may have an intact, signed copy of a batch that is damaged here.
+            for path, file in replace(kind, on_damage=OnDamage.REFUSE).read_all(directory):
                 batch = file.batch
                 if hashes.get(batch.month, batch.payroll) == batch.payroll:
                     continue

@@ -21,13 +21,13 @@ import trio
 
 from consensus.ids import Address, Millis
 from node.console import format_time
-from node.exits import CheckFailedError, UnavailableError, explain_os_errors
+from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.recipients import code_at
-from node.payouts.stages.stage_change import outdated_periods, read_applied
+from node.payouts.stages.stage_change import APPLIED, APPLIED_STAGES, outdated_periods
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator
@@ -136,8 +136,8 @@ class StageHandover:
             )
 
     async def _check_expired(self, due_since: int) -> None:
-        with explain_os_errors(f"cannot read {self._folder}"):
-            since = (await trio.to_thread.run_sync(read_applied, self._folder)).routers_since
+        applied = await trio.to_thread.run_sync(APPLIED_STAGES.read, self._folder / APPLIED)
+        since = self._now() if applied is None else applied.routers_since  # assume the worst until the next start
         safe = since + EXPIRES_MS_MAX
         if due_since > since or self._now() >= safe:
             return

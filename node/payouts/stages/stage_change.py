@@ -9,13 +9,14 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.exits import explain_os_errors
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stage_of, stages_of
 from pipeline import durable
 
@@ -36,11 +37,24 @@ class AppliedStages:
     """When this node stopped signing for the former routers; 0 if it never did."""
 
 
+APPLIED_STAGES: Final = StateFile(
+    f"payrolls/{APPLIED}",
+    partial(unpack, AppliedStages),
+    OnDamage.REFUSE,
+    "this node cannot tell whether former routers could still pay",
+    "run `rm {file}`, and restart the node",
+)
+
+
 def read_applied(folder: Path) -> AppliedStages:
-    """Return the stages that this node has applied. Raises OSError."""
-    with suppress(FileNotFoundError, MalformedError):  # applying a stage again is safe
-        return unpack(AppliedStages, (folder / APPLIED).read_bytes())
-    return AppliedStages(1, Millis(0))
+    """Return the stages that need not be applied again. Raises DamagedFileError if the file cannot be read."""
+    try:
+        applied = APPLIED_STAGES.read(folder / APPLIED)
+    except DamagedFileError as error:
+        if isinstance(error.__cause__, OSError):
+            raise
+        applied = None  # applying a stage again is safe
+    return applied or AppliedStages(1, Millis(0))
 
 
 def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms:
@@ -69,7 +83,10 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
 
 def outdated_periods(folder: Path) -> set[int]:
     """Return the periods whose payrolls this node had calculated before it learnt of a stage that affects them."""
-    return {int(file.stem) for file in folder.glob(f"{OUTDATED}/*/*.payroll") if file.stem.isdecimal()}
+    with explain_os_errors(f"cannot read {folder / OUTDATED}"), suppress(FileNotFoundError):
+        files = [file for change in (folder / OUTDATED).iterdir() if change.is_dir() for file in change.iterdir()]
+        return {int(file.stem) for file in files if file.suffix == ".payroll" and file.stem.isdecimal()}
+    return set()
 
 
 def _outdated(folder: Path, terms: NetworkTerms, known: int) -> Iterator[Path]:

@@ -22,7 +22,13 @@ from consensus.signing import verify_as_is
 from node.exits import UsageError
 from node.files.input_files import open_input
 from node.network_spec.consensus_rules import chain_law_of, law_of
-from node.network_spec.membership import former_networks, terms_in
+from node.network_spec.membership import (
+    FORMER_NETWORK,
+    former_network_file,
+    former_network_ids,
+    former_networks,
+    terms_in,
+)
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
@@ -121,9 +127,14 @@ def _former_anchors(
     local: LocalSessions, session: SessionId, recorded_in: Network | None, rows: RowSource, *, from_genesis: bool
 ) -> tuple[bytes | None, str] | None:
     """Return the result of `anchors_of` if a former network has anchored the session, preferably its own network."""
-    for terms in sorted(former_networks(local.former_networks), key=lambda terms: terms.network != recorded_in):
-        if rows.get(FORMER, evidence_key(terms.network, session)) is None:
-            continue
+    anchoring = (
+        FORMER_NETWORK.read_strictly(former_network_file(local.former_networks, network))
+        for network in former_network_ids(local.former_networks)
+        if rows.get(FORMER, evidence_key(network, session)) is not None
+    )
+    for terms in sorted(
+        filter(None, anchoring), key=lambda terms: (terms.network != recorded_in, terms.genesis.created)
+    ):
         from node.sessions.onchain.anchor_evidence import NotAnchoredError, gather
 
         kept = FormerRows(rows, terms.network)

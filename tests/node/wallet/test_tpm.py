@@ -107,7 +107,7 @@ def test_missing_tpm_damaged_file_and_missing_tools_are_reported(
         tpm.seal(home.tpm, PHRASE)
     assert not home.tpm.exists()
     home.tpm.write_bytes(b"\xa0")
-    with pytest.raises(UnavailableError, match="cannot be read"):
+    with pytest.raises(UnavailableError, match=r"is damaged.*seal-tpm"):
         unlock(home, None)
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(UnavailableError, match="sudo apt-get install tpm2-tools"):
