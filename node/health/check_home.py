@@ -17,7 +17,7 @@ from node.backup.last_run import (
     load_failed_checks,
     overdue_warning,
 )
-from node.console import format_count, size
+from node.console import format_count, shell_word, size
 from node.control.client import answers
 from node.exits import CommandError, reason
 from node.files.failures import load_failures
@@ -26,6 +26,7 @@ from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
+from node.network_spec.membership import NETWORK
 from node.sessions.backup_receipts import describe_deleted_elsewhere, load_receipts
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
@@ -77,6 +78,20 @@ def check_state_files(home: Home) -> Iterator[Finding]:
                 yield Finding("file.rebuildable", message)
             else:
                 yield Finding("file.damaged", message, stops=kind.on_damage is OnDamage.REFUSE)
+    yield from _missing_files(home)
+
+
+def _missing_files(home: Home) -> Iterator[Finding]:
+    """Name the files that must have been removed, and without which the node would silently do less."""
+    if home.vault.exists() and home.version.exists() and not home.settings.exists():
+        yield Finding(
+            "file.damaged",
+            f"{home.settings} is missing, so all settings have their defaults, including backups and alerts: "
+            f"restore it, or accept that with `touch {shell_word(home.settings)}`",
+        )
+    if not home.next_network.exists() and not home.network.exists() and has_store(home.chain):
+        remedy = NETWORK.remedy.format(file=shell_word(home.network))
+        yield Finding("file.damaged", f"{home.network} is missing, so {NETWORK.effect}: {remedy}", stops=True)
 
 
 def check_failures(home: Home) -> Iterator[Finding]:

@@ -9,12 +9,14 @@ from node.alerts.findings import Finding
 from node.exits import CommandError
 from node.health import check_home
 from node.home.data_directory import Home
+from node.network_spec.membership import network_of
 from node.sessions.export.proof_bundle import record_faults
 from node.sessions.keys.key_restore_test import derives_keys_of
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import sessions_in
 from node.store.reading import Reader, has_store
+from node.wallet.eras import VOTING_KEYS, EraKeyFiles
 from node.wallet.passphrases import keys_without_prompt, public_node_id, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault
 
@@ -51,8 +53,16 @@ def vault_and_keys(passphrase_file: str | None, home: Home) -> Iterator[Finding]
     """Yield the findings of `doctor` about the vault and the keys in it."""
     findings = [*check_home.vault(home)]
     yield from findings
-    if not any(finding.stops for finding in findings) and (damage := check_vault(home, passphrase_file).damage):
-        yield Finding("vault.damaged", f"{home.vault}: {damage}. {VAULT_REMEDY}", stops=True)
+    if any(finding.stops for finding in findings):
+        return
+    checked = check_vault(home, passphrase_file)
+    if checked.damage:
+        yield Finding("vault.damaged", f"{home.vault}: {checked.damage}. {VAULT_REMEDY}", stops=True)
+    elif checked.secrets is not None and (home.path / VOTING_KEYS.pattern).exists():
+        try:
+            EraKeyFiles(home.eras, checked.secrets.identity, network_of(home))  # only decrypting shows changed bytes
+        except CommandError as error:
+            yield Finding("file.damaged", str(error), stops=True)
 
 
 def _check_unencrypted(home: Home, secrets: Secrets) -> VaultCheck:

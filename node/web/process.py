@@ -8,6 +8,7 @@ import errno
 import os
 import socket
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ import trio
 
 from node.control.client import short_socket_path
 from node.exits import UnavailableError, reason
+from node.files.state_file import DamagedFileError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.log import EventLog
@@ -23,7 +25,7 @@ from node.net.endpoints import Endpoint, format_endpoint, parse_endpoint, plain_
 from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import SUFFIX, onion_of
-from node.transport_setup import onion_seed
+from node.transport_setup import ONION_SEED, onion_seed
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.programs import python_command
@@ -132,6 +134,7 @@ def _open_listener(endpoint: Endpoint) -> socket.socket:
 def web_urls(home: Home, address: str) -> list[str]:
     """Return the web UI's URLs: the local one, then that of its onion service if it has one."""
     urls = ["http://localhost/" if address.startswith("unix:") else address]
-    if home.config().web_reader and home.web_onion.exists():
-        urls.append(f"http://{onion_of(home.web_onion.read_bytes())}{SUFFIX}/")
+    with suppress(DamagedFileError):  # `doctor` names the file, and the local address does not need it
+        if home.config().web_reader and (seed := ONION_SEED.read(home.web_onion)) is not None:
+            urls.append(f"http://{onion_of(seed)}{SUFFIX}/")
     return urls

@@ -6,6 +6,7 @@ from io import StringIO
 import pytest
 import trio
 
+from node.files.failures import load_failures
 from node.log import EventLog
 from node.net.traffic import MonthlyTraffic, TrafficMeter
 from node.overlay.replica_protocol.limits import Shedding
@@ -62,3 +63,15 @@ def test_limit_sheds_in_two_steps_and_ends_with_the_month(tmp_path):
 def test_only_a_plausible_count_is_resumed(tmp_path, saved, counted):
     (tmp_path / "traffic").write_text(saved)
     assert Line(tmp_path / "traffic").meter.poll().sent == counted
+
+
+async def test_a_failed_save_is_reported_until_one_succeeds(tmp_path, autojump_clock):
+    (tmp_path / "traffic").mkdir()
+    meter = Line(tmp_path / "traffic").meter
+    with trio.move_on_after(1):
+        await meter.run()
+    assert list(load_failures(tmp_path)) == ["traffic"]
+    (tmp_path / "traffic").rmdir()
+    with trio.move_on_after(1):
+        await meter.run()
+    assert load_failures(tmp_path) == {}

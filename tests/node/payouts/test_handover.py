@@ -73,6 +73,13 @@ async def test_new_routers_pay_what_lost_keys_held_up_and_nothing_twice(tmp_path
         net.payouts = await new_routers(net, net.payouts)
         with pytest.raises(UnavailableError, match="could still be sent"):
             await handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX - 1).closed(0)
+        early = handover(net, lists, tmp_path, SINCE)
+        (tmp_path / APPLIED).write_bytes(b"")
+        with pytest.raises(UnavailableError, match="is damaged"):
+            await early.closed(0)
+        (tmp_path / APPLIED).unlink()
+        with pytest.raises(UnavailableError, match="could still be sent"):
+            await early.closed(0)
         payable = handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX)
         builder = BatchBuilder(NETWORK, net.payouts, payable, net.tron, lambda: whole.made)
         with pytest.raises(CheckFailedError, match="other routers"):
