@@ -4,6 +4,14 @@ from typing import Final
 
 from node.alerts import ALERT
 from node.alerts.state import HEALTH_STATE
+from node.backup.destinations.cache import (
+    CACHED_SNAPSHOT,
+    DESTINATION_ACCESS,
+    DESTINATION_IDS,
+    DESTINATION_NOTE,
+    WRITTEN_SNAPSHOTS,
+)
+from node.backup.last_run import BACKUP_STATUS, FAILED_CHECKS
 from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
@@ -19,6 +27,12 @@ from node.payouts.books.received import PAYMENTS_SEEN
 from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
 from node.payouts.stages.stage_change import APPLIED_STAGES
+from node.search.index_files import SEARCH_REVISION
+from node.sessions.backup_receipts import RECEIPT
+from node.sessions.keys.key_restore_test import KEY_TEST
+from node.sessions.storage.offload import OFFLOAD_POSITION
+from node.sessions.storage.store_location import STORE_MOVE
+from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.transport_setup import ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.wallet.eras import VOTING_KEYS
@@ -29,29 +43,43 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     ADDRESS_REQUEST,
     ALERT,
     APPLIED_STAGES,
+    BACKUP_STATUS,
+    CACHED_SNAPSHOT,
     CASHBOOK_PAGE,
     CONTACTS,
+    DESTINATION_ACCESS,
+    DESTINATION_IDS,
+    DESTINATION_NOTE,
     DUE_PERIODS,
+    FAILED_CHECKS,
     FAILURE,
     FORMER_NETWORK,
     HEALTH_STATE,
     INVITED_CONTACTS,
     KEYS_SINCE,
+    KEY_TEST,
     NETWORK,
     NEXT_NETWORK,
     NODE_ID,
+    OFFLOAD_POSITION,
     ONION_KEYS,
     ONION_SEED,
     PAYMENTS_SEEN,
     PAYROLL,
     PEER_NAME,
+    RECEIPT,
     RECEIVED_BATCH,
+    SEARCH_REVISION,
     SEND_PROBLEM,
     SIGNED_BATCH,
+    STORE_MOVE,
     TAKEN_PAYROLL,
+    TIER_INSTANCE,
+    TIER_MARKER,
     TPM_PASSPHRASE,
     TRAFFIC,
     UNFINISHED_BATCH,
     UPDATE_PREFERENCES,
     VOTING_KEYS,
+    WRITTEN_SNAPSHOTS,
 )

@@ -16,7 +16,7 @@ from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from node.backup.contents import PieceWriter, file_key, records, write_files
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache, destination_files
+from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import Coverage, SessionInventory
@@ -47,8 +47,6 @@ from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.stores import free_bytes
 
-DAMAGED: Final = "damaged"
-"""The note that lists the objects to upload again."""
 SPOOL_FREE_BYTES: Final = 256 << 20
 
 
@@ -288,6 +286,16 @@ class _BackupRun:
                 stored[series].put(digest_of(name), 0)  # no chunk has this size, and a deletion still finds it
         return damaged
 
+    def _check_redo_log(self, reader: Reader) -> None:
+        paths = self._source.sessions.records
+        try:
+            if is_outdated(paths, reader):
+                self._faults.append(
+                    f"the newest records, because {paths.store} is older than its redo log: {RECOVER_HINT}"
+                )
+        except OSError as error:  # a failing disk is when the rest is needed most
+            self._faults.append(f"any newer records in {paths.redo}, which cannot be read: {reason(error)}")
+
     def _collect(
         self, reader: Reader | None, uploader: PieceUploader, stored: dict[SnapshotSeries, DigestTable]
     ) -> tuple[SessionInventory, RecordingBackup, int]:
@@ -305,10 +313,7 @@ class _BackupRun:
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(self._paths.root, pieces, excluded)
         if reader is not None:
-            if is_outdated(local.records, reader):
-                self._faults.append(
-                    f"the newest records, because {local.records.store} is older than its redo log: {RECOVER_HINT}"
-                )
+            self._check_redo_log(reader)
             for key, value in records(reader, chain=options.chain):
                 inventory.observe(key, value)
                 pieces.add(key, value)

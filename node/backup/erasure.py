@@ -8,7 +8,7 @@ from typing import Final
 from consensus.ids import SessionId
 from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache, location_of, used_locations
+from node.backup.destinations.cache import DestinationCache, check_access, location_of, used_locations
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
@@ -94,6 +94,7 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
         for config in destinations if reader.count(DELETIONS) else ():
             result = DestinationErasure(config.backup_to, _possibly_stored(paths, config.backup_to, reader))
             try:
+                check_access(paths.state)
                 with open_known(home, config) as store, erasure_lock(paths):
                     result = _erase(paths, secrets, reader, store, result, append_only=config.backup_append_only)
             except BackupRunningError:

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from node.backup.destinations.cache import location_of, read_access, save_access, used_locations
+from node.backup.destinations.cache import AccessOptions, location_of, read_access, save_access, used_locations
 from node.backup.destinations.connection import open_destination
 from node.backup.last_run import load_backup_status
 from node.exits import CommandError
@@ -18,7 +18,7 @@ from node.sessions.backup_receipts import load_receipts
 def remember_destination(state: Path, title: str, config: Config) -> None:
     """Record the options with which a destination was opened. The credentials stay in their file."""
     keys_file = Path(config.backup_keys_file).resolve()
-    access = {
+    access: AccessOptions = {
         "backup_keys_file": str(keys_file) if keys_file.is_file() else "",
         "backup_region": config.backup_region,
         "backup_addressing": config.backup_addressing,

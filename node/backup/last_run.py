@@ -2,15 +2,17 @@
 
 import json
 import shlex
-from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.console import format_count, format_time
+from node.control.schema import json_as
+from node.files.failures import reporting_failure
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from pipeline import durable
 
 DAY_MS: Final = 86_400_000
@@ -36,17 +38,26 @@ class BackupAccount:
     """The time of the last snapshot that passed a restore test."""
 
 
+BACKUP_STATUS: Final = StateFile(
+    "backups/account", partial(unpack, BackupAccount), OnDamage.REBUILD, "the result of the last backup is unknown"
+)
+FAILED_CHECKS: Final = StateFile(
+    f"backups/{_FAILED_CHECKS}",
+    json_as(dict[str, str]),
+    OnDamage.IGNORE,
+    "damage that earlier checks found is not shown",
+    "run `rm {file}`, then `lucid-node scrub`, and check each backup again",
+)
+
+
 def load_backup_status(directory: Path) -> BackupAccount:
     """Return the backup status stored in a directory, or an empty one if it cannot be read."""
-    try:
-        return unpack(BackupAccount, _file(directory).read_bytes())
-    except (OSError, MalformedError):
-        return BackupAccount()
+    return BACKUP_STATUS.read(_file(directory)) or BackupAccount()
 
 
 def save_backup_status(directory: Path, account: BackupAccount) -> None:
-    """Store the status. Write errors are ignored, because a backup of a full or read-only disk is still valid."""
-    with suppress(OSError):
+    """Store the status. A write error is only reported: a backup of a full or read-only disk is still valid."""
+    with reporting_failure(directory.parent, "backup-status", "the result of the last backup cannot be saved"):
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(_file(directory), pack(account))
 
@@ -87,19 +98,20 @@ def failure_warning(account: BackupAccount, configured: str) -> str | None:
 
 def load_failed_checks(directory: Path) -> dict[str, str]:
     """Return the warning about each place whose last check failed: a destination's title, or `SCRUB`."""
-    with suppress(OSError, ValueError, TypeError):
-        return dict(json.loads((directory / _FAILED_CHECKS).read_bytes()))
-    return {}
+    return FAILED_CHECKS.read(directory / _FAILED_CHECKS) or {}
 
 
 def save_check(directory: Path, title: str, warning: str | None) -> None:
-    """Store the warning about a place, or remove it. Write errors are ignored, as for the status."""
-    warnings = load_failed_checks(directory)
-    if warnings.pop(title, None) == warning:
-        return
-    if warning is not None:
-        warnings[title] = warning
-    with suppress(OSError):
+    """Store the warning about a place, or remove it. A write error is only reported, as for the status."""
+    try:
+        warnings = FAILED_CHECKS.read_strictly(directory / _FAILED_CHECKS) or {}
+    except DamagedFileError:
+        return  # it may hold warnings about other places, and its remedy repeats every check
+    with reporting_failure(directory.parent, "check-result", "the result of a scrub or backup check cannot be saved"):
+        if warnings.pop(title, None) == warning:
+            return
+        if warning is not None:
+            warnings[title] = warning
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
 

@@ -20,9 +20,8 @@ from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.contents import FILE, RECORD, path_from_key, split_record_key
-from node.backup.create import DAMAGED
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
-from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.cache import DAMAGED, DestinationCache
 from node.backup.destinations.destination import DestinationKey
 from node.backup.destinations.inventory import END, WITH_RECORDINGS
 from node.backup.destinations.listing import list_chunks
@@ -179,7 +178,8 @@ def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> 
             f"{title} has no snapshot from before that date: `lucid-node backup list` shows the available ones"
         )
     choice = choose(catalog)
-    started = catalog.readable.get(target.restoring.read_text(encoding="utf-8")) if target.restoring.exists() else None
+    begun = target.restoring.read_text(encoding="utf-8", errors="replace") if target.restoring.exists() else ""
+    started = catalog.readable.get(begun)
     if started is not None and started != choice.snapshot:
         return RestoreChoice(
             started, choice.faults, [f"resuming {started.title}, although {choice.snapshot.title} exists"]

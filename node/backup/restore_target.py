@@ -106,7 +106,7 @@ def prepare_target(home: Home, copy: str) -> None:
     """Mark a directory as a partial restore of a snapshot. Its vault stays in place. Raises as `check_target` does."""
     check_target(home)
     is_prepared = not _is_partial(home) and any((home.path / name).exists() for name in _PREPARED)
-    if _is_partial(home) and (begun := home.restoring.read_text(encoding="utf-8")) != copy:
+    if _is_partial(home) and (begun := home.restoring.read_text(encoding="utf-8", errors="replace")) != copy:
         raise UsageError(
             f"{home.path} holds a partial restore of another snapshot, {begun}: remove the directory, "
             "or choose another one"
@@ -119,7 +119,9 @@ def prepare_target(home: Home, copy: str) -> None:
         durable.sync(home.path)
     # An earlier attempt may have written the files of a session that has been deleted since.
     for directory in (home.store, *(home.path / name for name in parts.SESSION_DIRECTORIES)):
-        shutil.rmtree(directory, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)  # a link or a mount point stays
+        if directory.is_dir() and not directory.is_symlink() and not directory.is_mount():
+            shutil.rmtree(directory)
     home.redo.unlink(missing_ok=True)
 
 

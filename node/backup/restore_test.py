@@ -4,15 +4,13 @@ The test deletes nothing at the destination. It notes damaged objects, and the n
 again.
 """
 
-import shutil
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from consensus.ids import Digest, Millis, SessionId
-from node.backup.create import DAMAGED
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.cache import DAMAGED, DestinationCache
 from node.backup.destinations.destination import DestinationKey
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.locks import DestinationLocks
@@ -28,7 +26,9 @@ from node.backup.recordings import FaultReport
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
 from node.console import format_count, format_time
 from node.exits import UnavailableError
+from node.files.failures import reporting_failure
 from node.home.data_directory import Home
+from node.home.layout import remove_tree
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.backup_receipts import load_receipt, save_receipt
@@ -117,7 +117,7 @@ class RestoreTest:
             restorable = frozenset[SessionId]()
             self._check_choice(catalog)
             scratch = Home(paths.state / "drill")
-            shutil.rmtree(scratch.path, ignore_errors=True)
+            remove_tree(scratch.path)
             try:
                 records = restore_records(scratch, self._opened.secrets, self._store, names[-1])
                 made = replace(made, at=records.copy.at)
@@ -132,7 +132,8 @@ class RestoreTest:
             except NoSpaceError as error:
                 raise UnavailableError(str(error)) from error
             finally:
-                shutil.rmtree(scratch.path, ignore_errors=True)
+                with reporting_failure(paths.root, "backup-check", f"the test copy {scratch.path} cannot be removed"):
+                    remove_tree(scratch.path)
                 known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
             limit_receipt(paths.state, self._store.title, restorable)
             if self._faults.count:

@@ -27,6 +27,7 @@ from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.objectstore.backends import ObjectStore, store_at, warnings_of
@@ -47,6 +48,7 @@ ERASE_DELAY_S: Final = 3.0
 ERASE_RETRY_S: Final = 30.0
 """The first delay before retrying an erasure. It doubles up to `RETRY_MS`."""
 ERASE: Final = "erase"
+_ERASURE: Final = "backup-erasure"
 
 
 class BackupJob(StrEnum):
@@ -126,7 +128,10 @@ class BackupScheduler:
                     _, is_final = await self.erase()
             except UnavailableError as error:
                 self._log.warning("backup.destination", reason=str(error))
+                report_failure(self._paths.root, _ERASURE, str(error))
                 is_final = False
+            else:
+                clear_failure(self._paths.root, _ERASURE)
             retry_at = math.inf if is_final else trio.current_time() + delay
 
     async def erase(self) -> tuple[list[ErasureRow], bool]:

@@ -50,7 +50,7 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
-from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
@@ -252,6 +252,8 @@ class _RestartLoop:
             settings = offload_settings(self._home)
             offloader = ChunkOffloader(settings, self._secrets.identity_seed, opened.store, opened.chunks)
             tasks.keep("chunks", partial(offloader.run, self._log))
+        else:
+            clear_offload_failures(self._home.path)
 
     async def _build(self, opened: OpenHome, carried: OpenTransport) -> "Daemon":
         with permanent_imports():

@@ -180,7 +180,7 @@ def records_and_redo_log(home: Home) -> Iterator[Finding]:
         position = reader.get(REDO, ())
     if redofile.is_damaged(home.redo, position):
         remedy = "stop the node and run `lucid-node scrub`"
-        yield Finding("redo.damaged", f"{home.redo}, the second copy of the records, is damaged: {remedy}")
+        yield Finding("redo.damaged", f"{home.redo}, the second copy of the records, is damaged or missing: {remedy}")
 
 
 def _lacks_recent_chunks(home: Home) -> bool:

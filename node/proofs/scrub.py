@@ -73,6 +73,8 @@ def _repair(home: Home, request: ScrubRequest, result: ScrubResult) -> ScrubResu
     faults = tuple(item for item in result.faults if item not in repairer.repaired)
     warnings = (*result.warnings, *dict.fromkeys(repairer.obstacles if faults else ()))
     size = LocalSessions.of(home).open_chunks().usage()
+    if any(item.part is parts.REDO_LOG for item in repairer.repaired):
+        result = replace(result, is_outdated=False)  # the log was the one that lacked records
     return replace(result, size=size, faults=faults, warnings=warnings, repaired=repairer.repaired)
 
 

@@ -90,7 +90,8 @@ def check_annotations(home: Home, reader: Reader) -> Iterator[DamagedPart]:
 def check_redo_log(home: Home, reader: Reader) -> Iterator[DamagedPart]:
     """Check every entry of the redo log. Raises OSError."""
     if redofile.is_damaged(home.redo, reader.get(REDO, ())):
-        yield DamagedPart(parts.REDO_LOG, home.redo, "an entry does not match its checksum")
+        reason = "an entry does not match its checksum" if home.redo.exists() else "missing"
+        yield DamagedPart(parts.REDO_LOG, home.redo, reason)
 
 
 def check_admin_log(home: Home) -> Iterator[DamagedPart]:

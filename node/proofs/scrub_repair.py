@@ -2,13 +2,13 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import cache
 
 import trio
 from blake3 import blake3
 
 from node.backup.contents import file_key, rows_in
-from node.backup.create import DAMAGED
-from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.cache import DAMAGED, DestinationCache
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.repository import ObjectChangedError
 from node.backup.destinations.snapshots import read_catalog
@@ -29,22 +29,25 @@ from node.sessions.open_home import open_store
 from node.sessions.parts import REDO_LOG, OnScrub
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.replicas.repair_client import repair_session
+from node.sessions.storage.tier_marker import TierRegistration
+from node.sessions.storage.tiers import offload_settings
 from node.sessions.timestamps.requests import request_timestamps
 from node.store import StoreBusyError
+from node.store.chunks.tiers import MovedChunk
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.stores import NoSpaceError
 
 
 class Repairer:
-    """The repair of a data directory's damaged parts. `unlock` is called only if a backup may have a copy."""
+    """The repair of a data directory's damaged parts. `unlock` is called only if a destination may have a copy."""
 
     def __init__(self, home: Home, damaged: Sequence[DamagedPart], unlock: Callable[[], Secrets]) -> None:
         self._home = home
         self._local = LocalSessions.of(home)
         self._chunks = self._local.open_chunks()
         self._damaged = damaged
-        self._unlock = unlock
+        self._unlock = cache(unlock)
         self.repaired = dict[DamagedPart, str]()
         """How each repaired part was repaired."""
         self.obstacles = list[str]()
@@ -52,7 +55,13 @@ class Repairer:
 
     def run(self) -> None:
         """Try every source of copies. Blocks."""
-        for step in (self._rebuild, self._from_backups, self._from_authorities, self._from_replicas):
+        for step in (
+            self._rebuild,
+            self._from_offloaded,
+            self._from_backups,
+            self._from_authorities,
+            self._from_replicas,
+        ):
             self._attempt(step)
 
     def _attempt(self, step: Callable[..., None], *arguments: object) -> None:
@@ -81,6 +90,20 @@ class Repairer:
                 if not store.restored:  # else the store has rows that were not checked
                     await store.drop_history()
                     self.repaired[item] = "written again from the store"
+
+    def _from_offloaded(self) -> None:
+        """Write the lost or damaged notes of offloaded chunks again. Object names can be derived from the keys."""
+        items = {item.digest: item for item in self._left(OnScrub.FETCHED) if item.digest is not None}
+        digests = [digest for digest in items if not self._chunks.is_local(digest)]
+        if not digests or not self._home.config().store_chunks_to:
+            return
+        registration = TierRegistration(offload_settings(self._home), self._unlock().identity_seed, self._chunks)
+        for digest in digests:
+            if (stored := registration.find_object(digest)) is not None:
+                name, data = stored
+                if self._is_intact(items[digest], data):
+                    self._chunks.restore_note(digest, MovedChunk(len(data), name))
+                    self.repaired[items[digest]] = "found again at store.chunks_to"
 
     def _from_backups(self) -> None:
         if not self._left(OnScrub.FETCHED, OnScrub.REQUESTED) or not has_destinations(self._home):

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import SessionId
+from node.files.state_file import OnDamage, StateFile
 from node.home.layout import SearchDirectory
 from node.search.matching import FOLDING, GUEST_DIGITS, SearchQuery, fold_with_variants, gram_filter
 from node.store.index_entry import key_id
@@ -23,6 +24,9 @@ from pipeline.sealing.chunk import compress, decompress
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 _LABEL: Final = b"lucid/search/v1"
+INDEXING: Final = "search-index"
+"""The activity under which a failure of background indexing is reported."""
+SEARCH_REVISION: Final = StateFile("search/revision", bytes, OnDamage.REBUILD, "the search index cannot be used")
 _SUMMARY: Final = "summary"
 _KEY_ID_BYTES: Final = 8
 _SALT_BYTES: Final = 16
@@ -91,10 +95,7 @@ class SearchIndexFiles:
 
     def revision(self) -> bytes:
         """Return a value that changes whenever a summary has been written."""
-        try:
-            return self.directory.revision.read_bytes()
-        except FileNotFoundError:
-            return b""
+        return SEARCH_REVISION.read_strictly(self.directory.revision) or b""
 
     def stamp(self, session: SessionId) -> tuple[int, int, int] | None:
         """Return a value that changes with a session's summary, or None if it has none."""
@@ -120,13 +121,13 @@ class SearchIndexFiles:
                 return None
 
     def is_damaged(self, session: SessionId) -> bool:
-        """Return whether a session's summary, or a part that it lists, cannot be decrypted."""
-        if (summary := self.summary(session)) is None:
-            return self.stamp(session) is not None
+        """Return whether a session's summary, or a part that it lists, cannot be read or decrypted."""
         try:
+            if (summary := self.summary(session)) is None:
+                return self.stamp(session) is not None
             for number in range(len(summary.filters)):
                 self._read(session, str(number))
-        except MalformedError:
+        except (MalformedError, OSError):
             return True
         return False
 

@@ -22,11 +22,12 @@ from consensus.errors import LucidError
 from consensus.ids import SessionId
 from node.console import clock
 from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
+from node.files.failures import clear_failure, report_failure
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.nursery import bare_nursery
-from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
+from node.search.index_files import INDEXING, IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.matching import FOLDING
 from node.search.ocr_check import ocr_state
 from node.sessions.deletions.queries import DELETIONS
@@ -193,7 +194,9 @@ class SearchIndexer:
             async with self._lock():
                 if rebuild:
                     self._home.search.remove_all()
-                return await self._index_all()
+                outcome = await self._index_all()
+        clear_failure(self._home.path, INDEXING)
+        return outcome
 
     @asynccontextmanager
     async def _lock(self) -> AsyncIterator[None]:
@@ -394,6 +397,7 @@ def main(folder: str, fd: str) -> int:
         problems = trio.run(SearchIndexer(home, secrets, cpu_share=share).run).problems
     except CommandError as error:
         problems = [str(error)]
+        report_failure(home.path, INDEXING, f"new sessions are not indexed: {error}")
     if problems:
         EventLog().warning("search.incomplete", problems=len(problems), reason=problems[-1], next="retrying in an hour")
     return UNAVAILABLE if problems else DONE

@@ -8,9 +8,11 @@ import trio
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import DONE, CommandError, UnavailableError, explain_os_errors
+from node.files.failures import report_failure, reporting_failure
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.search import calls
+from node.search.index_files import INDEXING
 from node.search.session_list import session_counts
 from node.sessions.open_home import OpenHome
 from node.wallet.child_keys import offer_keys
@@ -66,8 +68,9 @@ class IndexingScheduler:
             state = session_counts(self._opened.store)[1:], languages
             if languages == "":
                 indexed = None
-                if home.search.path.exists():
-                    await trio.to_thread.run_sync(home.search.remove_all)
+                with reporting_failure(home.path, INDEXING, "the search index is off, but cannot be removed"):
+                    if home.search.path.exists():
+                        await trio.to_thread.run_sync(home.search.remove_all)
             elif languages and (state != indexed or trio.current_time() >= self._due or not home.search.path.exists()):
                 self._due = math.inf
                 if not await self._run_indexer():
@@ -99,5 +102,6 @@ class IndexingScheduler:
                         self.wake()  # to remove the index
                         return False
         if status not in {DONE, UnavailableError.code}:
+            report_failure(home.path, INDEXING, f"the search indexer exited with status {status}: see the node's log")
             self._log.error("search.failed", status=status, next="retrying in an hour")
         return status == DONE

@@ -8,7 +8,7 @@ Writers hold the data directory's backup lock.
 import hashlib
 import json
 from collections.abc import Collection, Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,8 @@ from typing import Final
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
 from node.console import format_count
+from node.files.failures import reporting_failure
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.sessions.id_prefix import name_sessions
 from pipeline import durable
 
@@ -62,28 +64,34 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
     elsewhere = sorted(session.hex() for session in receipt.deleted_elsewhere)
     header = json.dumps([_VERSION, receipt.title, receipt.made, *flags, len(receipt.complete), *elsewhere])
     body = b"".join([header.encode(), b"\n", *sorted(receipt.complete), *sorted(receipt.present - receipt.complete)])
-    try:
-        state.mkdir(mode=0o700, exist_ok=True)
-        (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-        durable.replace(_file(state, receipt.title), hashlib.sha256(body).digest() + body)
-    except OSError:
-        stored = load_receipt(state, receipt.title)
-        if stored is not None and not stored.complete <= receipt.complete:
-            remove_receipt(state, receipt.title)
+    file = _file(state, receipt.title)
+    with _updating(state, receipt.title):
+        try:
+            state.mkdir(mode=0o700, exist_ok=True)
+            file.parent.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(file, hashlib.sha256(body).digest() + body)
+        except OSError:
+            stored = RECEIPT.read(file)
+            if stored is not None and not stored.complete <= receipt.complete:
+                file.unlink()
+            raise
+
+
+def _updating(state: Path, title: str) -> AbstractContextManager[None]:
+    return reporting_failure(state.parent, "backup-receipt", f"the list of the sessions at {title} cannot be updated")
 
 
 def load_receipt(state: Path, title: str) -> BackupReceipt | None:
     """Return a destination's receipt, if it has one."""
-    return _read(_file(state, title))
+    return RECEIPT.read(_file(state, title))
 
 
 def load_receipts(state: Path) -> list[BackupReceipt]:
     """Return the receipts of all destinations, newest first."""
     try:
-        files = [*(state / DIRECTORY).glob("*.receipt")]
-    except OSError:
-        return []
-    receipts = filter(None, map(_read, files))
+        receipts = [receipt for _, receipt in RECEIPT.read_all(state / DIRECTORY)]
+    except DamagedFileError:
+        return []  # no session counts as backed up, and `doctor` names the directory
     return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.title))
 
 
@@ -97,7 +105,7 @@ def withdraw_sessions(state: Path, title: str, sessions: Iterable[SessionId], *,
 
 def remove_receipt(state: Path, title: str) -> None:
     """Record that a destination holds nothing."""
-    with suppress(OSError):
+    with _updating(state, title), suppress(FileNotFoundError):
         (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)  # see `unrecorded_backup_time`
         _file(state, title).unlink()
 
@@ -116,14 +124,10 @@ def _file(state: Path, title: str) -> Path:
     return state / DIRECTORY / f"{name}.receipt"
 
 
-def _read(path: Path) -> BackupReceipt | None:
-    try:
-        data = path.read_bytes()
-    except OSError:
-        return None
+def _parse(data: bytes) -> BackupReceipt:
     body = data[_CHECKSUM_BYTES:]
     if hashlib.sha256(body).digest() != data[:_CHECKSUM_BYTES]:
-        return None
+        raise ValueError("the checksum does not match")
     header, _, packed = body.partition(b"\n")
     match json.loads(header):
         case [1, str(title), int(made), bool(append_only), bool(same_disk), bool(with_recordings), int(count), *others]:
@@ -135,4 +139,13 @@ def _read(path: Path) -> BackupReceipt | None:
                 title, Millis(made), append_only, same_disk, with_recordings, complete, present, elsewhere
             )
         case _:
-            return None
+            raise ValueError("the header has an unknown format")
+
+
+RECEIPT: Final = StateFile(
+    f"backups/{DIRECTORY}/*.receipt",
+    _parse,
+    OnDamage.REBUILD,
+    "the sessions at one destination do not count as backed up",
+    "run `rm {file}`, and back up there again",
+)

@@ -11,7 +11,7 @@ from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableErro
 from node.home.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.records import SessionRecords, load, newest
-from node.store.integrity import RECOVER_HINT, REDO, is_behind
+from node.store.integrity import RECOVER_HINT, REDO, is_behind, store_remedy
 from node.store.reading import Reader, StoreDamagedError, read_only
 
 
@@ -29,7 +29,7 @@ def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
                 f"nothing was recorded in {paths.root} yet: start with `lucid-node record`", ErrorId.SESSION_NOT_FOUND
             ) from None
         except OSError as error:
-            raise UnavailableError(f"{error.strerror or error}: {RECOVER_HINT}") from error
+            raise UnavailableError(f"{error.strerror or error}: {store_remedy(error.errno, paths.store)}") from error
         try:
             yield reader
         except (MalformedError, StoreDamagedError) as error:

@@ -5,6 +5,7 @@ node.store.integrity DIR` exits with 0 on success. Any other status, including a
 read.
 """
 
+import errno
 import os
 import sys
 from collections.abc import Callable
@@ -13,6 +14,7 @@ from typing import Final
 
 import lmdb
 
+from node.console import shell_word
 from node.store import Key
 from pipeline.programs import enter, python_command
 
@@ -41,6 +43,11 @@ def is_behind(get: Callable[[str, Key], bytes | None], file: Path) -> bool:
     return get(REDO, ()) != now
 
 
+def store_remedy(code: int | None, path: Path) -> str:
+    """Return the fix for a store that fails to open with this error number."""
+    return f"check its owner, and run `chmod -R u+rwX {shell_word(path)}`" if code == errno.EACCES else RECOVER_HINT
+
+
 def is_truncated(env: lmdb.Environment, path: Path) -> bool:
     """Return whether the file is too short for the pages of the newest commit."""
     return os.stat(path / DATA).st_size < (env.info()["last_pgno"] + 1) * env.stat()["psize"]
@@ -50,6 +57,11 @@ def is_readable(path: Path) -> bool:
     """Return whether a child process can read every row of the store in a directory; True if there is no store."""
     if not (path / DATA).exists() or not (path / DATA).stat().st_size:
         return True
+    try:
+        (path / DATA).open("rb").close()
+    except OSError as error:
+        if error.errno not in {errno.EIO, errno.EBADMSG, errno.EUCLEAN}:
+            raise  # wrong permissions, for example, are no damage
     import subprocess  # imported late to keep the startup of read-only commands fast
 
     command = python_command("node.store.integrity", path)

@@ -24,11 +24,20 @@ from typing import Final, Self, TypeVar
 import lmdb
 import trio
 
+from node.files.failures import clear_failure, report_failure
 from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
-from node.store.integrity import COMPACTION_REQUEST, DATA, RECOVER_HINT, is_readable, is_truncated, set_aside
+from node.store.integrity import (
+    COMPACTION_REQUEST,
+    DATA,
+    RECOVER_HINT,
+    is_readable,
+    is_truncated,
+    set_aside,
+    store_remedy,
+)
 from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS
 from node.store.reading import page
 from node.store.residency import Residency
@@ -348,11 +357,15 @@ def set_damaged_aside(path: Path) -> Path | None:
 
 
 def _try_compact(path: Path) -> int | None:
-    """Try to compact the store. If it cannot be read or copied, it is opened as it is, which reports the problem."""
+    """Try to compact the store. After a failure it is opened as it is."""
     try:
-        return compact_store(path)
-    except (lmdb.Error, OSError):
+        lock = compact_store(path)
+    except (lmdb.Error, OSError) as error:
+        problem = f"the store cannot be compacted ({error}), so deleted labels may remain in its unused pages"
+        report_failure(path.parent, "compaction", f"{problem}: correct that, and restart the node")
         return None
+    clear_failure(path.parent, "compaction")
+    return lock
 
 
 def _compact_if_requested(path: Path, map_bytes: int) -> None:
@@ -369,7 +382,8 @@ def _environment(path: Path, map_bytes: int) -> lmdb.Environment:
         env = lmdb.open(os.fsencode(path), map_size=map_bytes, mode=0o600, max_readers=512)
         env.reader_check()  # readers that were killed still pin pages
     except lmdb.Error as error:
-        raise OSError(error.code, f"the store in {path} cannot be opened ({error}): {RECOVER_HINT}") from error
+        remedy = store_remedy(error.code, path)
+        raise OSError(error.code, f"the store in {path} cannot be opened ({error}): {remedy}") from error
     if is_truncated(env, path):
         env.close()
         raise OSError(errno.EBADMSG, f"the store in {path} is truncated: {RECOVER_HINT}")

@@ -82,11 +82,12 @@ def is_damaged(file: Path, position: bytes | None = None) -> bool:
     """Return whether an entry that was written whole cannot be read. `position` is the store's row about the file.
 
     An unreadable end counts only if the store has committed it: otherwise it is being written, or a crash tore it.
+    Likewise, a missing file counts only if the store has had one.
     """
     try:
         log = file.open("rb")
     except FileNotFoundError:
-        return False
+        return position is not None
     with log:
         header = log.read(HEADER_BYTES)
         if len(header) < HEADER_BYTES or not header.startswith(REDO_MAGIC):

@@ -9,32 +9,87 @@
     copies/‹dest›/‹note›.json             results that the next run builds on
     copies/‹dest›/chunks                  the cached listing of a large bucket (node/backup/destinations/listing)
 
-A backup must also work from a disk that is full or read-only, so failed writes are ignored. Losing any of these files
-makes a later run read more or delete less.
+A backup must also work from a disk that is full or read-only, so a failed write never stops it. It is reported
+unless its only effect is that a later run reads more.
 """
 
 import json
 import os
 import re
 import shutil
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict, TypeVar
 
 from blake3 import blake3
 
-from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.backup.paths import BackupPaths
+from node.control.schema import json_as
+from node.files.failures import reporting_failure
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
 
 COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
+DAMAGED: Final = "damaged"
+"""The note that lists the objects found damaged, which the next backup uploads again."""
+
+Entry = TypeVar("Entry")
+
+
+class AccessOptions(TypedDict, total=False):
+    """The settings with which a location was opened."""
+
+    backup_keys_file: str
+    backup_region: str
+    backup_addressing: str
+    backup_append_only: bool
+
+
+def _parse_access(data: bytes) -> dict[str, AccessOptions]:
+    table = json_as(dict[str, AccessOptions])(data)
+    if any(options.keys() - AccessOptions.__optional_keys__ for options in table.values()):
+        raise ValueError("an option is unknown")
+    return table
+
+
+DESTINATION_ACCESS: Final = StateFile(
+    "backups/access",
+    _parse_access,
+    OnDamage.REFUSE,
+    "deletions wait for the next backup, because any destination may be append-only",
+    "run `rm {file}`, and back up to each destination again with its options",
+)
+DESTINATION_IDS: Final = StateFile(
+    "backups/destinations",
+    json_as(dict[str, str]),
+    OnDamage.IGNORE,
+    "an exchanged backup disk is not noticed",
+    "run `rm {file}`, and back up to each destination again",
+)
+WRITTEN_SNAPSHOTS: Final = StateFile(
+    "backups/written-*",
+    lambda data: set(data.decode(errors="replace").split()),  # a damaged line matches no snapshot
+    OnDamage.IGNORE,
+    "this machine's snapshots count as another's",
+)
+CACHED_SNAPSHOT: Final = StateFile(
+    f"backups/copies/*/{COPIES}", partial(unpack, HomeCopy), OnDamage.REBUILD, "that snapshot is fetched again"
+)
+DESTINATION_NOTE: Final = StateFile(
+    "backups/copies/*/*.json",
+    json_as(list[str]),
+    OnDamage.IGNORE,
+    "the results of earlier backups and checks at one destination are unknown",
+    "run `rm {file}`, and check each backup again",
+)
 
 
 def destination_files(state: Path) -> list[tuple[Path, bytes]]:
@@ -47,6 +102,7 @@ class DestinationCache:
 
     def __init__(self, paths: BackupPaths, store: ObjectStore) -> None:
         self._store = store
+        self._root = paths.root
         self._folder = _folder(paths.state, store.title)
         self._destinations = paths.state / "destinations"
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
@@ -61,9 +117,7 @@ class DestinationCache:
 
     def save_marker_id(self, marker_id: str) -> None:
         """Remember the ID that identifies the destination at this location."""
-        if self.marker_id() != marker_id:
-            ids = self._marker_ids() | {location_of(self._store.title): marker_id}
-            _write(self._destinations, json.dumps(ids).encode())
+        _save_entry(DESTINATION_IDS, self._destinations, self._store.title, marker_id)
 
     def former_locations(self) -> set[str]:
         """Return the directories in which this destination was seen before, and which are now absent or empty."""
@@ -72,25 +126,28 @@ class DestinationCache:
         return {location for location in same if os.path.isabs(location) and not any(Path(location).glob("*"))}
 
     def _marker_ids(self) -> dict[str, str]:
-        return _read_table(self._destinations)
+        return DESTINATION_IDS.read(self._destinations) or {}
 
     def written_snapshots(self) -> set[str]:
         """Return the names of the snapshots that this machine wrote, at any destination."""
-        return set(_contents(self._written).decode(errors="replace").split())
+        return WRITTEN_SNAPSHOTS.read(self._written) or set()
 
     def claim(self, names: Iterable[str]) -> None:
         """Remember snapshots as written by this machine."""
-        with suppress(OSError), self._written.open("a", encoding="utf-8") as file:
+        with (
+            reporting_failure(self._root, "backup-written", "the list of this machine's snapshots cannot be saved"),
+            self._written.open("a", encoding="utf-8") as file,
+        ):
             file.writelines(f"\n{name}" for name in names)
 
     def inherit(self, names: Iterable[str]) -> None:
-        """Remember the snapshots that precede a restore of this data directory."""
-        _write(self._written.with_name("written-restored"), "\n".join(names).encode())
+        """Remember the snapshots that precede a restore of this data directory. Raises OSError."""
+        _replace(self._written.with_name("written-restored"), "\n".join(names).encode())
 
     def lineage(self) -> set[str]:
         """Return the snapshots of this data directory, also from before it was moved, copied or restored."""
         files = self._written.parent.glob("written-*")
-        return {name for file in files for name in _contents(file).decode(errors="replace").split()}
+        return {name for file in files for name in WRITTEN_SNAPSHOTS.read(file) or ()}
 
     def distrust_snapshots(self) -> None:
         """Fetch the snapshots again, because they may have been rewritten."""
@@ -117,9 +174,8 @@ class DestinationCache:
 
     def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
-        with suppress(OSError, MalformedError):
-            if self._is_trusted:
-                return unpack(HomeCopy, self._file(name).read_bytes())
+        if self._is_trusted and (cached := CACHED_SNAPSHOT.read(self._file(name))) is not None:
+            return cached
         snapshot = series.read(self._store, name)
         self.save_snapshot(name, snapshot)
         return snapshot
@@ -136,14 +192,14 @@ class DestinationCache:
 
     def read_note(self, kind: str) -> list[str]:
         """Return the list of object names that an earlier backup saved under `kind`."""
-        with suppress(ValueError, TypeError):
-            return [str(name) for name in json.loads(_contents(self._folder / f"{kind}.json"))]
-        return []
+        return DESTINATION_NOTE.read(self._folder / f"{kind}.json") or []
 
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
-        if (listed := list(names)) != self.read_note(kind):
-            _write(self._folder / f"{kind}.json", json.dumps(listed).encode())
+        what = f"the list of the damaged objects at {self._store.title} cannot be saved"
+        with reporting_failure(self._root, "backup-damaged", what) if kind == DAMAGED else suppress(OSError):
+            if (listed := list(names)) != self.read_note(kind):
+                _replace(self._folder / f"{kind}.json", json.dumps(listed).encode())
 
     def take_listing(self) -> bytes:
         """Return the cached listing and remove it, so that an interrupted run leaves none. Empty if there is none."""
@@ -170,34 +226,40 @@ class DestinationCache:
 
 def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
-    snapshots = []
-    for file in _folder(directory, title).glob(COPIES):
-        with suppress(OSError, MalformedError):
-            snapshots.append(unpack(HomeCopy, file.read_bytes()))
+    snapshots = filter(None, map(CACHED_SNAPSHOT.read, _folder(directory, title).glob(COPIES)))
     return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
 
 
 def used_locations(directory: Path) -> list[str]:
     """Return the locations at which this node has stored or restored a backup."""
-    return list(_read_table(directory / "destinations"))
+    return list(DESTINATION_IDS.read(directory / "destinations") or ())
 
 
-def read_access(directory: Path, title: str) -> dict[str, Any]:
-    """Return the settings with which a location was last opened."""
-    return dict(_read_table(directory / "access").get(location_of(title), {}))
-
-
-def save_access(directory: Path, title: str, access: Mapping[str, object]) -> None:
-    """Remember the settings with which a location was opened."""
-    if read_access(directory, title) != access:
-        file = directory / "access"
-        _write(file, json.dumps(_read_table(file) | {location_of(title): access}).encode())
-
-
-def _read_table(file: Path) -> dict[str, Any]:
-    with suppress(ValueError, TypeError):
-        return dict[str, Any](json.loads(_contents(file)))
+def read_access(directory: Path, title: str) -> AccessOptions:
+    """Return the settings with which a location was last opened, if known. Call `check_access` before deleting."""
+    with suppress(DamagedFileError):
+        return (DESTINATION_ACCESS.read(directory / "access") or {}).get(location_of(title), {})
     return {}
+
+
+def check_access(directory: Path) -> None:
+    """Raise DamagedFileError if it is unknown which locations are append-only."""
+    DESTINATION_ACCESS.read(directory / "access")
+
+
+def save_access(directory: Path, title: str, access: AccessOptions) -> None:
+    """Remember the settings with which a location was opened."""
+    _save_entry(DESTINATION_ACCESS, directory / "access", title, access)
+
+
+def _save_entry(kind: StateFile[dict[str, Entry]], file: Path, title: str, entry: Entry) -> None:
+    try:
+        table = kind.read_strictly(file) or {}
+    except DamagedFileError:
+        return  # it also has the entries of other locations, and `doctor` names it
+    with reporting_failure(file.parent.parent, f"backup-{file.name}", f"the destination {title} cannot be remembered"):
+        if table.get(location_of(title)) != entry:
+            _replace(file, json.dumps(table | {location_of(title): entry}).encode())
 
 
 def _folder(directory: Path, title: str) -> Path:
@@ -218,9 +280,13 @@ def _contents(file: Path) -> bytes:
         return b""
 
 
+def _replace(file: Path, data: bytes) -> None:
+    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable.replace(file, data)
+
+
 def _write(file: Path, data: bytes) -> bool:
     with suppress(OSError):
-        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        durable.replace(file, data)
+        _replace(file, data)
         return True
     return False

@@ -109,11 +109,11 @@ class DeletionCleanup:
                 for name in names:
                     remove_tree(parent / name)
                 sync(parent)
-        for record in [*library.jobs.glob(f"*/{JOB_RECORD}")]:
-            with suppress(FileNotFoundError, ValueError):  # it has just been dismissed, or is damaged
-                fields = json.loads(record.read_bytes())
+        for job in [*library.jobs.iterdir()] if library.jobs.is_dir() else []:  # `glob` would skip unreadable ones
+            with suppress(FileNotFoundError, NotADirectoryError, ValueError):  # it was just dismissed, or is damaged
+                fields = json.loads((job / JOB_RECORD).read_bytes())
                 if isinstance(fields, dict) and str(fields.get("session")) in names:
-                    remove_tree(record.parent)
+                    remove_tree(job)
 
 
 def _count_row(count: int) -> Put:

@@ -6,13 +6,14 @@ the newest session with a local chunk is decrypted completely. The result is sto
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.exits import UnavailableError
+from node.files.state_file import OnDamage, StateFile
 from node.sessions.records import SessionRecords
 from node.wallet.vault import Secrets
 from pipeline import durable
@@ -38,6 +39,9 @@ class Drill:
     opened: int
     """The number of chunks that were decrypted with it."""
     faults: Annotated[tuple[Annotated[str, Most(400)], ...], Most(FAULTS_MAX)]
+
+
+KEY_TEST: Final = StateFile("drill", partial(unpack, Drill), OnDamage.REBUILD, "the key export counts as untested")
 
 
 def check_exported_keys(
@@ -125,10 +129,7 @@ def save_key_test(file: Path, drill: Drill) -> None:
 
 def load_key_test(file: Path) -> Drill | None:
     """Return the result of the last test, or None if there is none or it is damaged."""
-    try:
-        return unpack(Drill, file.read_bytes())
-    except (OSError, MalformedError):
-        return None
+    return KEY_TEST.read(file)
 
 
 def key_test_advice(drill: Drill | None, generations: Iterable[int], now: Millis) -> str | None:

@@ -77,7 +77,7 @@ def read_spool(folder: Path) -> list[SpooledRecord]:
     records = list[SpooledRecord]()
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
-            with suppress(ValueError, KeyError):
+            with suppress(ValueError, KeyError, TypeError):
                 fields = json.loads(line)
                 records.append(SpooledRecord(fields["call"], bytes.fromhex(fields["record"])))
     return records

@@ -10,11 +10,14 @@ import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from functools import cached_property, partial
+from pathlib import Path
 from typing import Final
 
 import trio
 
 from consensus.ids import Digest
+from node.files.failures import clear_failure, report_failure
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.log import EventLog
 from node.sessions import summaries
 from node.sessions.storage.offload_destination import OffloadSettings, destination_warnings
@@ -32,6 +35,8 @@ RESCAN_S: Final = 86_400
 """How often the search restarts while local storage exceeds the limit, and deferred removals are retried."""
 RESCAN_BYTES_PER_SESSION: Final = 10_000
 """The search also restarts when the unmovable data has grown by this much per session, which bounds its cost."""
+_OFFLOADING: Final = "offload"
+_REMOVAL: Final = "offload-removal"
 
 
 @dataclass
@@ -108,6 +113,7 @@ class ChunkOffloader:
 
     async def run(self, log: EventLog) -> None:
         """Run a round every minute until cancelled. A destination that is unavailable is waited for."""
+        root = self._settings.root
         trouble = False
         deferred = 0
         has_warned = False
@@ -120,7 +126,11 @@ class ChunkOffloader:
                     for warning in await trio.to_thread.run_sync(destination_warnings, self._chunks):
                         log.warning("chunks.destination", reason=warning)
                 trouble = False
-            except (ChunksUnavailableError, OSError) as error:
+                clear_failure(root, _OFFLOADING)
+            except (ChunksUnavailableError, DamagedFileError, OSError) as error:
+                report_failure(
+                    root, _OFFLOADING, f"recordings cannot be moved to or removed at store.chunks_to: {error}"
+                )
                 if not trouble:
                     log.warning(
                         "chunks.wait",
@@ -129,14 +139,18 @@ class ChunkOffloader:
                     )
                 trouble = True
             if (now_deferred := self._chunks.deferred_removals()) > deferred:
-                log.warning("chunks.not_removed", chunks=now_deferred, reason=self._round.deferred_because)
+                cause = self._chunks.removal_problem or self._round.deferred_because
+                log.warning("chunks.not_removed", chunks=now_deferred, reason=cause)
+                report_failure(root, _REMOVAL, f"deleted recordings remain at store.chunks_to: {cause}")
+            elif not now_deferred and not trouble:
+                clear_failure(root, _REMOVAL)
             deferred = now_deferred
             await trio.sleep(POLL_S)
 
     async def run_once(self) -> int:
         """Remove deleted chunks at the destination, offload the excess, and return how many chunks were moved.
 
-        Raises ChunksUnavailableError, OSError.
+        Raises ChunksUnavailableError, DamagedFileError, OSError.
         """
         self._round = _Round(self._registration, self._chunks)
         try:
@@ -221,14 +235,27 @@ class ChunkOffloader:
     def _load_position(self) -> _Position:
         """Return the saved position, or the start if it is missing, old, or from another copy of the data directory."""
         start = _Position(self._registration.home_id(), time.time())
-        try:
-            saved = _Position(**json.loads(self._settings.position_file.read_bytes()))
-            for text in (saved.last, *saved.open_sessions):
-                _key(text)
-            is_current = saved.home_id == start.home_id and 0 <= start.started_at - saved.started_at < RESCAN_S
-        except (FileNotFoundError, ValueError, TypeError):
-            return start
+        saved = OFFLOAD_POSITION.read(self._settings.position_file) or start
+        is_current = saved.home_id == start.home_id and 0 <= start.started_at - saved.started_at < RESCAN_S
         return saved if is_current else start
+
+
+def _parse_position(data: bytes) -> _Position:
+    position = _Position(**json.loads(data))
+    for text in (position.last, *position.open_sessions):
+        _key(text)
+    return position
+
+
+OFFLOAD_POSITION: Final = StateFile(
+    "moved/position", _parse_position, OnDamage.REBUILD, "the search for chunks to offload starts over"
+)
+
+
+def clear_offload_failures(root: Path) -> None:
+    """Stop reporting the failures of offloading in a data directory that no longer uses it."""
+    for activity in (_OFFLOADING, _REMOVAL):
+        clear_failure(root, activity)
 
 
 def _key(text: str) -> Key:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node.exits import UnavailableError, UsageError
+from node.files.state_file import DamagedConfigurationError, OnDamage, StateFile
 from node.home.data_directory import Home
 from node.store.counts import SEQUENCE
 from node.store.integrity import REDO, is_behind
@@ -64,15 +65,24 @@ class StoreMove:
     is_back: bool = False
 
 
+def _parse_move(data: bytes) -> StoreMove:
+    url, password_file, store, way = data.decode().splitlines()
+    return StoreMove(url, password_file, bytes.fromhex(store), {"back": True, "there": False}[way])
+
+
+STORE_MOVE: Final = StateFile(
+    "moving",
+    _parse_move,
+    OnDamage.REFUSE,
+    "the interrupted move of the records cannot be resumed",
+    "run `rm {file}`, then start that move again",
+    DamagedConfigurationError,
+)
+
+
 def pending_move(home: Home) -> StoreMove | None:
-    """Return the interrupted move, if there is one."""
-    try:
-        url, password_file, store, way = home.moving.read_text(encoding="utf-8").splitlines()
-        return StoreMove(url, password_file, bytes.fromhex(store), way == "back")
-    except FileNotFoundError:
-        return None
-    except ValueError as error:
-        raise UsageError(f"{home.moving} is damaged: remove it, then run `lucid-node store move` again") from error
+    """Return the interrupted move, if there is one. Raises DamagedFileError."""
+    return STORE_MOVE.read(home.moving)
 
 
 def _note(home: Home, move: StoreMove) -> None:

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from blake3 import blake3
 
 from consensus.ids import Digest
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.sessions.storage.offload_destination import OffloadSettings
 from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from pipeline import durable
@@ -56,7 +57,7 @@ def identify(marker_file: Path, destination: Callable[[], str], chunks: TieredCh
 
     `destination` returns its name for the error message. Writes nothing.
     """
-    if not _is_recognised(_saved_marker(marker_file), chunks):
+    if not _is_recognised(TIER_MARKER.read(marker_file), chunks):
         raise _unrecognised(destination())
 
 
@@ -82,27 +83,24 @@ def _unrecognised(destination: str) -> ChunksUnavailableError:
     )
 
 
-def _saved_marker(file: Path) -> TierMarker | None:
-    try:
-        return _parse_marker(file.read_bytes())
-    except FileNotFoundError:
-        return None
+def _parse_marker(data: bytes) -> TierMarker:
+    match json.loads(data):
+        case {"format": 1, "uses": [_, *_] as uses, **rest} if all(_ID.fullmatch(str(used)) for used in uses):
+            return TierMarker(tuple(map(str, uses)), str(rest.get("destination", "")))
+        case _:
+            raise ValueError("the marker has an unknown format")
 
 
-def _parse_marker(data: bytes) -> TierMarker | None:
-    with suppress(ValueError):
-        match json.loads(data):
-            case {"format": 1, "uses": [_, *_] as uses, **rest} if all(_ID.fullmatch(str(used)) for used in uses):
-                return TierMarker(tuple(map(str, uses)), str(rest.get("destination", "")))
-            case _:
-                pass
-    return None
+TIER_MARKER: Final = StateFile(
+    "moved/destination", _parse_marker, OnDamage.REBUILD, "offloading depends on its copy at store.chunks_to"
+)
+TIER_INSTANCE: Final = StateFile("moved/instance", bytes, OnDamage.REFUSE, "no recordings are offloaded")
 
 
 class TierRegistration:
     """A data directory's registration as a writer at its destination.
 
-    The methods block, and raise ChunksUnavailableError and OSError.
+    The methods block, and raise ChunksUnavailableError, DamagedFileError and OSError.
     """
 
     def __init__(self, settings: OffloadSettings, identity_seed: bytes, chunks: TieredChunks) -> None:
@@ -122,11 +120,12 @@ class TierRegistration:
             with suppress(FileExistsError):
                 durable.create(file, os.urandom(16))
         status = file.stat()
-        return blake3(file.read_bytes() + f"{status.st_ino}:{status.st_mtime_ns}".encode()).hexdigest(16)
+        content = TIER_INSTANCE.read(file) or b""
+        return blake3(content + f"{status.st_ino}:{status.st_mtime_ns}".encode()).hexdigest(16)
 
     def register(self, *, accept_empty: bool = False) -> TierMarker:
         """Check that the destination is the right one, and write this data directory's marker if it is missing."""
-        saved = _saved_marker(self._marker_file)
+        saved = self._last_marker()
         uses = dict.fromkeys([self.home_id(), *(saved.uses if saved else ()), self._legacy_id])
         marker = TierMarker(tuple(uses), self._destination)
         if marker == saved and _has_marker(marker, self._chunks):
@@ -142,6 +141,33 @@ class TierRegistration:
             )
         durable.replace(self._marker_file, json.dumps({"format": 1, **marker._asdict()}).encode())
         return marker
+
+    def _last_marker(self) -> TierMarker | None:
+        """Fall back on the destination's copy: a marker with fewer IDs would let others remove objects in use."""
+        try:
+            saved = TIER_MARKER.read_strictly(self._marker_file)
+        except DamagedFileError:
+            if (saved := self._fetch_marker(MARKERS + self.home_id())) is None:
+                raise
+        if saved is None and any(self._chunks.offloaded_digests()):
+            return self._fetch_marker(MARKERS + self.home_id())
+        return saved
+
+    def _fetch_marker(self, name: str) -> TierMarker | None:
+        try:
+            return _parse_marker(self._chunks.elsewhere().get(name))
+        except (KeyError, ValueError):
+            return None
+
+    def find_object(self, digest: Digest) -> tuple[str, bytes] | None:
+        """Return the name and content of a chunk's intact object, without relying on the chunk's note."""
+        marker = self._last_marker()
+        for home_id in marker.uses if marker else [self._legacy_id]:
+            name = self._name(home_id, digest)
+            with suppress(KeyError):
+                if blake3(data := self._chunks.elsewhere().get(name)).digest() == digest:
+                    return name, data
+        return None
 
     def confirm(self, marker: TierMarker) -> None:
         """Raise unless the destination still has the marker; a disk can be unmounted at any moment."""
@@ -163,10 +189,7 @@ class TierRegistration:
                 f"this node's marker is missing from the listing of {self._destination}, so the listing is incomplete"
             )
         for name in sorted(names - {marker.name}):
-            try:
-                other = _parse_marker(store.get(name))
-            except KeyError:
-                other = None
+            other = self._fetch_marker(name)
             if other is None or other.name != name:  # unreadable, so it may need anything
                 other = TierMarker((name.removeprefix(MARKERS), *marker.uses))
             if set(other.uses) & set(marker.uses):

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import pack
-from node.exits import CommandError
+from node.exits import CommandError, explain_os_errors
 from node.sessions.records import SessionRecords
 from node.sessions.timestamps.roots import load_roots
 from pipeline import durable
@@ -109,7 +109,7 @@ class TimestampFiles:
 
     def stamped_heads(self, session: SessionId) -> list[timestamps.Subject]:
         """Return the heads that have a token file, whether it is intact or not."""
-        files = (self.path / session.hex()).glob("head-*.tsr")
+        files = _list_files(self.path / session.hex(), "head-*.tsr")
         return sorted({_subject_of(file) for file in files if _TOKEN_NAME.fullmatch(file.name)})
 
     def is_pending(self, session: SessionId) -> bool:
@@ -126,7 +126,8 @@ class TimestampFiles:
 
     def pending(self) -> list[SessionId]:
         """Return the sessions that need timestamps, in the order of their IDs."""
-        return sorted(SessionId(bytes.fromhex(marker.name)) for marker in (self.path / "pending").glob("[0-9a-f]" * 64))
+        markers = _list_files(self.path / "pending", "[0-9a-f]" * 64)
+        return [SessionId(bytes.fromhex(marker.name)) for marker in markers]
 
     def remove(self, session: SessionId) -> None:
         """Remove all that is stored for a session. Raises OSError."""
@@ -136,7 +137,7 @@ class TimestampFiles:
 
     def load(self, kept: SessionRecords) -> StoredTimestamps:
         """Return the tokens of a closed session, in the order of its records."""
-        files = sorted((self.path / kept.opening.session.hex()).glob("*.tsr"))
+        files = _list_files(self.path / kept.opening.session.hex(), "*.tsr")
         if not files or kept.manifest_bytes is None:
             return StoredTimestamps()
         records = timestamps.SignedRecords(kept.opening_bytes, kept.heads, kept.manifest_bytes)
@@ -181,6 +182,13 @@ class TimestampFiles:
                 durable.sync(directory.parent)
         with suppress(FileExistsError):
             durable.create(file, data)
+
+
+def _list_files(directory: Path, pattern: str) -> list[Path]:
+    """Raise UnavailableError for an unreadable directory, which `glob` would take for an empty one."""
+    with explain_os_errors(f"{directory} cannot be read"), suppress(FileNotFoundError):
+        return sorted(file for file in directory.iterdir() if file.match(pattern))
+    return []
 
 
 def _suffix(url: str) -> str:

@@ -24,6 +24,7 @@ from typing import BinaryIO, Final, NamedTuple, Protocol
 from blake3 import blake3
 
 from consensus.ids import Digest
+from node.console import shell_word
 from node.exits import UnavailableError
 from node.store.chunks import fanout
 from node.store.chunks.files import ChunkFiles, Damage, file_size
@@ -97,6 +98,8 @@ class TieredChunks(ChunkFiles):
         """For each directory of notes: its stamp at the last `tidy`, and the number of deferred removals."""
         self.unreached = 0
         """Chunks that the last scrub could not fetch."""
+        self.removal_problem = ""
+        """The error for a damaged note that the last `tidy` met."""
 
     def _note(self, digest: Digest, suffix: str = "") -> Path:
         text = digest.hex()
@@ -271,6 +274,12 @@ class TieredChunks(ChunkFiles):
                 self._free(digest)
         return len(data)
 
+    def restore_note(self, digest: Digest, noted: MovedChunk) -> None:
+        """Replace a lost or damaged note. The caller has verified the object."""
+        sending = self._begin_upload(digest, noted)
+        sending.rename(self._note(digest))
+        durable.sync(sending.parent)
+
     def _upload(self, digest: Digest, name: str, data: bytes) -> None:
         self.elsewhere().put(name, data)
         if not self.is_stored_as(digest, name):
@@ -301,6 +310,7 @@ class TieredChunks(ChunkFiles):
         the last call are read, so a deferred removal may wait until `retry_removals`.
         """
         count = 0
+        self.removal_problem = ""
         for folder in fanout.folders(self._moved):
             stamp = fanout.stamp(folder)
             deferred = 0
@@ -311,7 +321,8 @@ class TieredChunks(ChunkFiles):
                 try:
                     gone = _read_note(note)
                     live = self.offload_note(digest)
-                except DamagedNoteError:
+                except DamagedNoteError as error:
+                    self.removal_problem = str(error)
                     deferred += 1
                     continue
                 # A chunk that was restored and moved again has the same object, which is now its only copy.
@@ -342,4 +353,8 @@ def _read_note(note: Path) -> MovedChunk | None:
     except FileNotFoundError:
         return None
     except ValueError:
-        raise DamagedNoteError(f"{note} is damaged: remove it, and `lucid-node restore` fetches that chunk") from None
+        is_deleted = note.suffix == _GONE
+        remedy = (
+            f"run `rm {shell_word(note)}`, which leaves its object there" if is_deleted else "run `lucid-node scrub`"
+        )
+        raise DamagedNoteError(f"{note} is damaged: {remedy}") from None
