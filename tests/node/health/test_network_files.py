@@ -17,7 +17,9 @@ from node.home.data_directory import Home
 from node.joining.enrolment import needs_move
 from node.network_spec.membership import former_network_file, former_network_ids, former_networks, joined_network
 from node.payouts.address_requests.request_files import load_request, request_file, store_request
-from node.payouts.batches.batch import sign_address
+from node.payouts.address_requests.request_slots import sign_address
+from node.payouts.batches.batch import BatchFile, PayrollBatch
+from node.payouts.batches.batch_files import find_rivals
 from node.payouts.batches.send_problems import note_problem
 from node.proofs.vault_check import vault_and_keys
 from node.transport_setup import onion_keys
@@ -153,3 +155,12 @@ def test_journals_that_cannot_be_listed_are_not_absent(home):
     home.journals.path.touch()
     with pytest.raises(NotADirectoryError):
         home.journals.directories()
+
+
+def test_a_damaged_record_of_a_signature_stops_further_signing(home):
+    batch = BatchFile(bytes(32), PayrollBatch(1, bytes(32), 0, 0, 0, bytes(32), 0, 0, 0, 0, ()), ())
+    damage(home.inbox / "1.batch")
+    assert find_rivals(home, batch) == []
+    damage(home.signed_batches / "1.batch")
+    with pytest.raises(DamagedFileError):
+        find_rivals(home, batch)

@@ -114,6 +114,9 @@ def test_signed_batch_must_expire_first(shell: Shell, versions: Any) -> None:
     name, now = payroll_hash(read_payroll(versions[0]["1.payroll"])), Millis(shell.tron.now)
     file = BatchFile(TERMS.network, PayrollBatch(1, name, now, now, 0, Digest(bytes(32)), 0, 0, 0, 0, ()), ())
     (inbox / "1-unsigned.batch").write_bytes(pack(file))
+    (inbox / "1-signed.batch").touch()
+    with pytest.raises(UnavailableError, match="batch is damaged"):
+        shell.run("payroll", "recompute", "1", "--yes")
     (inbox / "1-signed.batch").write_bytes(pack(replace(file, approvals=(Approval(ME, ()),))))
     with pytest.raises(UnavailableError, match="a signed batch for payout period 1 can be sent until"):
         shell.run("payroll", "recompute", "1", "--yes")
