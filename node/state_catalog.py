@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from node.access.devices import ACCESS_RECORD
+from node.access.login_desktop import PORTAL_CONSENT
 from node.alerts import ALERT
 from node.alerts.state import HEALTH_STATE
 from node.backup.destinations.cache import (
@@ -16,6 +18,7 @@ from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
 from node.home.peer_names import PEER_NAME
+from node.jobs.directory import JOB
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
 from node.net.traffic import TRAFFIC
 from node.network_spec.membership import FORMER_NETWORK, NETWORK, NEXT_NETWORK
@@ -33,13 +36,17 @@ from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.storage.offload import OFFLOAD_POSITION
 from node.sessions.storage.store_location import STORE_MOVE
 from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
+from node.sharing.guest.machines import MACHINES
+from node.sharing.reconnect_grants import GRANT
 from node.transport_setup import ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.wallet.eras import VOTING_KEYS
 from node.wallet.passphrases import NODE_ID
 from node.wallet.tpm import TPM_PASSPHRASE
+from node.wallet.web_credentials import WEB_CREDENTIALS
 
 STATE_FILES: Final[tuple[StateFile[object], ...]] = (
+    ACCESS_RECORD,
     ADDRESS_REQUEST,
     ALERT,
     APPLIED_STAGES,
@@ -54,9 +61,12 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     FAILED_CHECKS,
     FAILURE,
     FORMER_NETWORK,
+    GRANT,
     HEALTH_STATE,
     INVITED_CONTACTS,
+    JOB,
     KEYS_SINCE,
+    MACHINES,
     KEY_TEST,
     NETWORK,
     NEXT_NETWORK,
@@ -67,6 +77,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     PAYMENTS_SEEN,
     PAYROLL,
     PEER_NAME,
+    PORTAL_CONSENT,
     RECEIPT,
     RECEIVED_BATCH,
     SEARCH_REVISION,
@@ -81,5 +92,6 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     UNFINISHED_BATCH,
     UPDATE_PREFERENCES,
     VOTING_KEYS,
+    *WEB_CREDENTIALS.values(),
     WRITTEN_SNAPSHOTS,
 )

@@ -9,14 +9,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
+from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.exits import NotFoundError, UnavailableError, explain_os_errors
 from node.files.file_lock import file_lock
+from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
 from node.tor.onion import SUFFIX, onion_of
@@ -123,6 +124,15 @@ class AccessRecord:
         raise NotFoundError(f"there is no device “{name[:64]}”: {fix}")
 
 
+ACCESS_RECORD: Final[StateFile[AccessRecord]] = StateFile(
+    "access",
+    partial(unpack, AccessRecord),
+    OnDamage.REFUSE,
+    "no device can sign in",
+    "restore it from a backup, or run `rm {file}` and `lucid-node access off`, and set up access again",
+)
+
+
 class AccessEditor:
     """The record while it is locked. Each change is stored at once."""
 
@@ -143,16 +153,7 @@ class AccessEditor:
 
 def load_record(home: Home) -> AccessRecord | None:
     """Return the address and the devices, or None if access was never set up. Raises UnavailableError."""
-    with explain_os_errors(f"{home.access} cannot be read"):
-        try:
-            return unpack(AccessRecord, home.access.read_bytes())
-        except FileNotFoundError:
-            return None
-        except MalformedError as error:
-            raise UnavailableError(
-                f"{home.access} is damaged or from a newer version, so no device can sign in: "
-                "restore it from a backup, or remove it and add the devices again"
-            ) from error
+    return ACCESS_RECORD.read(home.access)
 
 
 @contextmanager

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.access.calls import PROBE
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, load_record
-from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
+from node.access.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
 from node.access.overview import AccessOverview, access_overview
 from node.access.prerequisites import check_account, check_programs
 from node.alerts.findings import Finding
@@ -20,6 +20,9 @@ def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator
     """Yield what would keep a device out. Unless `is_offline`, the listener fetches its own page through Tor."""
     try:
         overview = access_overview(home)
+        if overview["address"] is None and home.access_on.exists():
+            remedy = "restore it from a backup, or run `lucid-node access off`, and set up access again"
+            yield Finding("access.unavailable", f"{home.access} is missing, so no device can come in: {remedy}")
         yield from _devices(overview)
         if overview["on"] and (record := load_record(home)):
             yield from _listener(home, overview, is_offline=is_offline)
@@ -75,7 +78,7 @@ def _desktop(home: Home, device: AccessDevice) -> Iterator[Finding]:
     if login is None and device.desktop.choice is DesktopChoice.LOGIN:
         remedy = "turn on automatic login, or add the device again with `--desktop either`"
         yield Finding("access.no_login", f"“{device.name}” is refused while {NOBODY_LOGGED_IN}: {remedy}")
-    elif login and _asks_for_consent(login) and not token_file(home, is_shared=True).exists():
+    elif login and _asks_for_consent(login) and not PORTAL_CONSENT.read(token_file(home, is_shared=True)):
         remedy = "run `lucid-node share` there once, allow remote interaction, and let it remember your choice"
         yield Finding("access.no_consent", f"the desktop would wait for your consent to “{device.name}”: {remedy}")
 

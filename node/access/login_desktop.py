@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from node.control.guest_processes import is_guest_process
+from node.files.state_file import OnDamage, StateFile
 
 SESSION_VARIABLES: Final = (
     *("DISPLAY", "XAUTHORITY", "WAYLAND_DISPLAY", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"),
@@ -21,6 +22,9 @@ SESSION_VARIABLES: Final = (
 )
 NOBODY_LOGGED_IN: Final = "nobody is logged in at this machine's desktop"
 _LOCAL_DISPLAY: Final = re.compile(r":(\d+)(?:\.\d+)?")
+PORTAL_CONSENT: Final = StateFile(
+    "portal/*.token", bytes.decode, OnDamage.REBUILD, "the desktop asks for your consent again"
+)
 
 
 def find_login(virtual_displays: Collection[str] = (), processes: Path = Path("/proc")) -> dict[str, str] | None:

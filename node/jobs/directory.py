@@ -11,15 +11,18 @@ import json
 import secrets
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, TypedDict, Unpack
 
 from node.control.client import ask
-from node.exits import CommandError, IdentifiedError, UnavailableError, UsageError
+from node.control.schema import json_as
+from node.exits import CommandError, IdentifiedError, UnavailableError, UsageError, explain_os_errors
+from node.files.failures import reporting_failure
 from node.files.file_lock import file_lock
-from node.home.layout import JOB_RECORD
+from node.files.state_file import OnDamage, StateFile
+from node.home.layout import JOB_RECORD, remove_tree
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from pipeline import durable
 from pipeline.clock import wall_ms
@@ -68,6 +71,28 @@ class Job:
         return IdentifiedError(self.error, self.error_id, **self.error_values)
 
 
+class JobOutcome(TypedDict, total=False):
+    """The fields that a job's process adds to its record."""
+
+    session: str
+    has_ended: bool
+    error: str
+
+
+class _JobRecord(JobOutcome):
+    command: str
+    started: int
+
+
+def _parse_record(data: bytes) -> _JobRecord:
+    record = json_as(_JobRecord)(data)
+    Job("", **record)  # rejects unknown fields
+    return record
+
+
+JOB: Final = StateFile(f"jobs/*/{RECORD_FILE}", _parse_record, OnDamage.IGNORE, "the web UI does not show this job")
+
+
 @contextmanager
 def new_job(jobs: Path, command: str) -> Iterator[tuple[Path, int]]:
     """Create a job's directory, and yield it with the descriptor of its lock, for the process to inherit.
@@ -88,10 +113,11 @@ def new_job(jobs: Path, command: str) -> Iterator[tuple[Path, int]]:
         raise
 
 
-def update_record(folder: Path, **fields: object) -> None:
-    """Add fields to a job's record. A full disk is reported where the recording is written."""
-    with suppress(OSError):
-        _write_record(folder, json.loads((folder / RECORD_FILE).read_bytes()) | fields)
+def update_record(folder: Path, **fields: Unpack[JobOutcome]) -> None:
+    """Add fields to a job's record. A failure does not end the job."""
+    with reporting_failure(folder.parent.parent, "jobs", "the state of the web UI's last job could not be stored"):
+        if record := JOB.read(folder / RECORD_FILE):
+            _write_record(folder, {**record, **fields})
 
 
 def _write_record(folder: Path, fields: Mapping[str, object]) -> None:
@@ -101,10 +127,13 @@ def _write_record(folder: Path, fields: Mapping[str, object]) -> None:
 def stored_jobs(jobs: Path) -> list[Job]:
     """Return the jobs as their records describe them, newest first."""
     stored = list[Job]()
-    for file in jobs.glob(f"*/{RECORD_FILE}"):
-        is_alive = is_recording(file.parent)  # first, because a process writes its outcome before it exits
-        with suppress(OSError, ValueError, TypeError):  # it has just been dismissed, or is damaged
-            job = Job(file.parent.name, **json.loads(file.read_bytes()))
+    for folder in jobs.iterdir() if jobs.exists() else ():
+        try:
+            is_alive = is_recording(folder)  # first, because a process writes its outcome before it exits
+        except OSError:  # only its record can show that it has ended
+            is_alive = True
+        if record := JOB.read(folder / RECORD_FILE):
+            job = Job(folder.name, **record)
             stored.append(job if is_alive or job.has_ended else replace(job, has_ended=True, error=KILLED))
     return sorted(stored, key=lambda job: -job.started)
 
@@ -132,10 +161,11 @@ def stop_job(jobs: Path, wanted: str) -> None:
 
 
 def dismiss_job(jobs: Path, wanted: str) -> None:
-    """Forget the outcome of a job that has ended. Raises UsageError."""
+    """Forget the outcome of a job that has ended. Raises CommandError."""
     if not _find(jobs, wanted).has_ended:
         raise UsageError("this job is still running: stop it first")
-    shutil.rmtree(jobs / wanted, ignore_errors=True)
+    with explain_os_errors(f"{jobs / wanted} cannot be removed"):
+        remove_tree(jobs / wanted)
 
 
 def _find(jobs: Path, wanted: str) -> Job:

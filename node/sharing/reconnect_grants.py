@@ -6,17 +6,18 @@ so neither the host nor a thief of one half can impersonate the guest.
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Annotated, ClassVar, Final, NamedTuple
 
-from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import digest, verify
 from node.exits import UsageError
 from node.files.file_lock import file_lock
+from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 from pipeline.proofs.manifest import Role
 
@@ -93,6 +94,14 @@ class SignedAgreement:
     joined: Annotated[tuple[JoinedSession, ...], Most(2)] = ()
 
 
+GRANT: Final[StateFile[SignedAgreement]] = StateFile(
+    f"agreements/{'?' * 64}",
+    partial(unpack, SignedAgreement),
+    OnDamage.IGNORE,
+    "the guest of this grant needs a new invitation",
+)
+
+
 class Agreements:
     """The reconnect agreements in a data directory, each in a file named after its ID."""
 
@@ -101,22 +110,18 @@ class Agreements:
 
     def list_valid(self, now: Millis) -> Sequence[SignedAgreement]:
         """Return the unexpired agreements, ordered by expiry time."""
-        grants = [
-            signed for path in self._folder.glob("?" * 64) if (signed := _read(path)) and signed.agreement.until > now
-        ]
+        grants = [signed for _, signed in GRANT.read_all(self._folder) if signed.agreement.until > now]
         return sorted(grants, key=lambda signed: (signed.agreement.until, signed.agreement.name))
 
     def get(self, name: bytes) -> SignedAgreement | None:
         """Return the agreement with this ID, even if it has expired."""
-        return _read(self._folder / name.hex())
+        return GRANT.read(self._folder / name.hex())
 
     def save(self, signed: SignedAgreement, now: Millis) -> None:
         """Store an agreement, and delete the expired ones."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        for path in self._folder.glob("?" * 64):
-            if (
-                other := _read(path)
-            ) is not None and other.agreement.until <= now:  # an unreadable one may still be valid
+        for path, other in GRANT.read_all(self._folder):
+            if other.agreement.until <= now:
                 path.unlink(missing_ok=True)
         durable.replace(self._folder / signed.agreement.name.hex(), pack(signed))
 
@@ -137,6 +142,7 @@ class Agreements:
         """Delete a reconnect agreement, so that the guest needs an invitation again."""
         with self._locked():
             (self._folder / signed.agreement.name.hex()).unlink(missing_ok=True)
+            durable.sync(self._folder)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -144,13 +150,6 @@ class Agreements:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         with file_lock(self._folder):
             yield
-
-
-def _read(path: Path) -> SignedAgreement | None:
-    """Read an agreement. A damaged file yields None, so the peer is informed that there is no agreement."""
-    with suppress(OSError, MalformedError):
-        return unpack(SignedAgreement, path.read_bytes())
-    return None
 
 
 class RevokedGrant(NamedTuple):

@@ -8,17 +8,19 @@ secret.
 import hashlib
 import json
 import math
+import os
 import re
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final
 
-from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.files.state_file import DamagedFileError
 from node.wallet.sign_in_factors import (
     STEP_S,
     code_digits,
@@ -27,6 +29,7 @@ from node.wallet.sign_in_factors import (
     matching_steps,
     new_totp_secret,
 )
+from node.wallet.web_credentials import TOTP_SECRET, WEB_CREDENTIALS, StoredCredential
 from pipeline import durable
 
 
@@ -56,7 +59,6 @@ NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
 RECOVERY_CODES: Final = 10
 _RECOVERY_GROUPS: Final = 5
 """The groups of five digits in a recovery code. With 83 bits, a fast hash is enough to store it."""
-_TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,21 +70,6 @@ class Visitor:
     scopes: frozenset[Scope]
     csrf: str = ""
     """The CSRF token that the user's forms must carry; empty for programs."""
-
-
-class StoredCredential(TypedDict, total=False):
-    """The file of an account, login, link, token or recovery code. Each kind has some of the fields."""
-
-    name: str
-    role: str
-    passphrase: str
-    secret: str
-    of: str
-    """The hash of the TOTP secret that a login's account had."""
-    session: str
-    until: float
-    scopes: Sequence[str]
-    made: int
 
 
 class Accounts:
@@ -99,6 +86,7 @@ class Accounts:
         if role not in ROLES:
             raise UsageError(f"{role!r} is not a role: choose one of {', '.join(ROLES)}")
         secret = secret or new_totp_secret()
+        self._check_readable("recovery")
         self._forget("recovery", name)
         self._write("accounts", name, {"role": role, "passphrase": hash_passphrase(passphrase), "secret": secret})
         return secret
@@ -116,7 +104,7 @@ class Accounts:
 
     def check_authenticator(self, secret: str, code: str) -> None:
         """Check that an authenticator app has a new TOTP secret, before an account depends on it. Raises UsageError."""
-        if not _TOTP_SECRET.fullmatch(secret) or not matching_steps(secret, code, self._now()):
+        if not TOTP_SECRET.fullmatch(secret) or not matching_steps(secret, code, self._now()):
             raise UsageError(
                 "the code from the new entry in the authenticator app is wrong: "
                 "scan the QR code, check the device's clock, and enter the code that it shows now",
@@ -136,6 +124,7 @@ class Accounts:
             raise CheckFailedError(
                 "the current passphrase is wrong: nothing was changed", ErrorId.CURRENT_PASSPHRASE_WRONG
             )
+        self._check_readable("logins")
         self._write("accounts", name, record | {"passphrase": hash_passphrase(new)})
         self._forget("logins", name)
 
@@ -149,8 +138,9 @@ class Accounts:
     def new_recovery_codes(self, name: str) -> list[str]:
         """Replace an account's recovery codes. Each stands in for one TOTP code at sign-in. Raises UsageError."""
         name = _validate_name(name)
-        if self._read("accounts", name) is None:
+        if WEB_CREDENTIALS["accounts"].read_strictly(self._folder / "accounts" / name) is None:
             raise UsageError(_no_account(name))
+        self._check_readable("recovery")
         self._forget("recovery", name)
         codes = [
             "-".join(f"{secrets.randbelow(100_000):05}" for _ in range(_RECOVERY_GROUPS)) for _ in range(RECOVERY_CODES)
@@ -164,13 +154,24 @@ class Accounts:
         return sum(record["name"] == name for _, record in self._entries("recovery"))
 
     def operators(self) -> list[str]:
-        """Return the names of the accounts that can manage the others."""
-        return [account["name"] for account in self.all() if account["role"] == "operator"]
+        """Return the names of the accounts that can manage the others.
+
+        Raises DamagedFileError if a damaged account may be the only one, because a first operator needs no TOTP code.
+        """
+        names = [account["name"] for account in self.all() if account["role"] == "operator"]
+        if not names and (errors := self.damage("accounts")):
+            raise errors[0]
+        return names
+
+    def damage(self, kind: str) -> list[DamagedFileError]:
+        """Return an error for each damaged entry of one kind, which the lists leave out."""
+        return [*replace(WEB_CREDENTIALS[kind], pattern=f"{kind}/*").find_damage(self._folder)]
 
     def remove(self, name: str) -> None:
         """Remove an account, which also invalidates its logins. Raises UsageError."""
         name = _validate_name(name)
-        self._remove("accounts", name, _no_account(name))
+        if not self._delete("accounts", name):
+            raise UsageError(_no_account(name))
         for kind in ("recovery", "local", "links"):
             self._forget(kind, name)
 
@@ -189,17 +190,17 @@ class Accounts:
     def create_local_link(self) -> str:
         """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name."""
         link = StoredCredential(role="operator", until=self._now() + LINK_S)
-        return self._issue("links", link | (self._read("local", "account") or {}))
+        if (local := self._read("local", "account")) and self._read("accounts", local["name"]):
+            link["name"] = local["name"]
+        return self._issue("links", link)
 
     def redeem_link(self, link: str) -> str:
         """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
         record = self._read("links", _digest(link))
-        with suppress(FileNotFoundError):
-            (self._folder / "links" / _digest(link)).unlink()
-            if record is not None and record["until"] > self._now():
-                if "name" in record:
-                    return self.login_for(record["name"])
-                return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
+        if self._delete("links", _digest(link)) and record is not None and record["until"] > self._now():
+            if "name" in record:
+                return self.login_for(record["name"])
+            return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
         raise CheckFailedError(
             "this link was already used or is over 15 minutes old: create another with `lucid-node web link`",
             ErrorId.SIGN_IN_LINK_EXPIRED,
@@ -225,9 +226,10 @@ class Accounts:
         ]
 
     def unlink_proof(self, session: str) -> None:
-        """Revoke all of a session's proof links."""
+        """Revoke all of a session's proof links. Raises UnavailableError if one may remain."""
         for key in self.proof_links(session):
-            (self._folder / "proofs" / key).unlink(missing_ok=True)
+            self._delete("proofs", key)
+        self._check_readable("proofs")
 
     def sign_in(self, name: str, passphrase: bytes, code: str) -> str:
         """Check the credentials and return a login; takes a third of a second. `code` may be a recovery code.
@@ -282,7 +284,7 @@ class Accounts:
     @property
     def was_used(self) -> bool:
         """Whether anyone has ever signed in."""
-        return (self._folder / "logins").exists()
+        return os.path.exists(self._folder / "logins")  # never raises, so that the daemon starts
 
     def visitor(self, login: str) -> Visitor | None:
         """Return the user of a login, or None if the login is no longer valid."""
@@ -297,8 +299,7 @@ class Accounts:
 
     def sign_out(self, login: str) -> None:
         """Delete a login."""
-        with suppress(FileNotFoundError):
-            (self._folder / "logins" / _digest(login)).unlink()
+        self._delete("logins", _digest(login))
 
     def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
         """Create an API token. Only its hash is stored. Raises UsageError."""
@@ -308,6 +309,7 @@ class Accounts:
     def check_unused_token(self, name: str) -> str:
         """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
         name = _validate_name(name)
+        self._check_readable("tokens")
         if any(record["name"] == name for _, record in self._entries("tokens")):
             raise UsageError(
                 f"token {name} already exists: choose another name, or revoke it first", ErrorId.NAME_TAKEN
@@ -317,7 +319,9 @@ class Accounts:
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
         key = next((key for key, record in self._entries("tokens") if record["name"] == _validate_name(name)), "-")
-        self._remove("tokens", key, f"there is no token {name}: list the tokens with `lucid-node web token list`")
+        if not self._delete("tokens", key):
+            self._check_readable("tokens")
+            raise UsageError(f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[StoredCredential]:
         """Return the name, scopes and creation time of each token."""
@@ -335,7 +339,7 @@ class Accounts:
             folder = self._folder / "codes"
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             for old in folder.iterdir():
-                if int(old.name.rpartition("@")[2]) < oldest:
+                if (used := old.name.rpartition("@")[2]).isdecimal() and int(used) < oldest:
                     old.unlink(missing_ok=True)
             with suppress(FileExistsError):
                 (folder / f"{name}@{step}").open("x", encoding="utf-8").close()
@@ -344,18 +348,21 @@ class Accounts:
 
     def _consume_recovery_code(self, name: str, code: str) -> bool:
         """Return whether a recovery code is unused, and delete it durably."""
-        try:
-            (self._folder / "recovery" / _recovery_key(name, code)).unlink()
-        except FileNotFoundError:
-            return False
-        durable.sync(self._folder / "recovery")
-        return True
+        key = _recovery_key(name, code)
+        record = self._read("recovery", key)  # a damaged code outlasts its replacement, so it must not work
+        return record is not None and record["name"] == name and self._delete("recovery", key)
+
+    def _check_readable(self, kind: str) -> None:
+        """Raise DamagedFileError for an entry that a revocation would miss, and that works once it can be read."""
+        for error in self.damage(kind):
+            if isinstance(error.__cause__, OSError):
+                raise error
 
     def _forget(self, kind: str, name: str) -> None:
         """Delete an account's entries of one kind, such as its logins."""
         for key, record in self._entries(kind):
             if record.get("name") == name:
-                (self._folder / kind / key).unlink(missing_ok=True)
+                self._delete(kind, key)
 
     def _issue(self, kind: str, record: StoredCredential) -> str:
         secret = secrets.token_urlsafe(32)
@@ -374,23 +381,23 @@ class Accounts:
             raise UnavailableError(f"cannot write to {folder}: {reason(error)}") from error
 
     def _read(self, kind: str, key: str) -> StoredCredential | None:
-        try:
-            record: StoredCredential = json.loads((self._folder / kind / key).read_bytes())
-        except FileNotFoundError:
-            return None
-        return record
+        return WEB_CREDENTIALS[kind].read(self._folder / kind / key)
 
     def _entries(self, kind: str) -> Iterator[tuple[str, StoredCredential]]:
-        """Yield the key and content of each stored entry. Hidden files are skipped: they are still being written."""
-        for path in sorted((self._folder / kind).glob("[!.]*")):
-            if (record := self._read(kind, path.name)) is not None:
-                yield path.name, record
+        """Yield the key and content of each intact entry."""
+        for file, record in WEB_CREDENTIALS[kind].read_all(self._folder / kind):
+            yield file.name, record
 
-    def _remove(self, kind: str, key: str, otherwise: str) -> None:
-        try:
-            (self._folder / kind / key).unlink()
-        except FileNotFoundError:
-            raise UsageError(otherwise) from None
+    def _delete(self, kind: str, key: str) -> bool:
+        """Remove an entry durably, and return whether it existed. Raises UnavailableError."""
+        folder = self._folder / kind
+        with explain_os_errors(f"cannot write to {folder}"):
+            try:
+                (folder / key).unlink()
+            except FileNotFoundError:
+                return False
+            durable.sync(folder)
+        return True
 
 
 def _validate_name(name: str) -> str:

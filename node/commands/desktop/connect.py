@@ -102,7 +102,7 @@ def _ask_for_grant(args: argparse.Namespace, home: Home) -> GrantAccess:
 
 def _read_invitation(text: str, home: Home) -> Invitation | Link | DeviceLink:
     """Parse an invitation or a link from a text, or take it from the saved machine or the file with that name."""
-    if machine := find_machine(home, text):
+    if len(value_parsers.line(text)) <= value_parsers.NAME_CHARACTERS_MAX and (machine := find_machine(home, text)):
         return machine.link
     if os.path.isfile(text):
         text = value_parsers.decode_message(read_input(text, MESSAGE_BYTES_MAX, "invitation"))

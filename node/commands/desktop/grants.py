@@ -7,7 +7,7 @@ from node.console import Console, format_time
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.sharing.reconnect_grants import Agreements, SignedAgreement, list_grants, revoke_grant
+from node.sharing.reconnect_grants import GRANT, Agreements, SignedAgreement, list_grants, revoke_grant
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
 
@@ -17,6 +17,8 @@ def grants(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     agreements = Agreements(home.agreements)
     names = PeerNames(home.names)
+    for error in GRANT.find_damage(home.path):
+        console.warn(str(error))
     if args.end is not None:
         revoked, remaining = revoke_grant(agreements, args.end, wall_ms())
         console.say(f"Revoked: {_line(revoked, names)}")

@@ -82,7 +82,7 @@ def _checks(screen: str | None, passphrase_file: str | None) -> dict[str, Check]
 
 def _access_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
     """Return the check of unattended access, if it was ever set up."""
-    if not os.path.exists(home.access):
+    if not (os.path.exists(home.access) or os.path.exists(home.access_on)):
         return {}
     from node.access.diagnosis import check_unattended_access
 

@@ -101,6 +101,8 @@ def list_accounts(_args: argparse.Namespace, home: Home, console: Console) -> in
         console.say(f"{one['name']:<32}  {one['role']}")
     if not accounts:
         console.say("There are no accounts: `lucid-node web account add NAME` creates one.")
+    for error in _accounts(home).damage("accounts"):
+        console.warn(str(error))
     console.result({"accounts": accounts})
     return DONE
 
@@ -129,6 +131,8 @@ def list_tokens(_args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{one['name']:<32}  since {format_time(1_000 * one['made'])}  {', '.join(one['scopes'])}")
     if not tokens:
         console.say("There are no API tokens: `lucid-node web token add NAME --scope read:sessions` creates one.")
+    for error in _accounts(home).damage("tokens"):
+        console.warn(str(error))
     console.result({"tokens": tokens})
     return DONE
 

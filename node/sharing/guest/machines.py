@@ -3,13 +3,14 @@
 from base64 import b32decode
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar, Final
 
-from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
 from node import value_parsers
 from node.exits import NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
+from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from node.pasted_text import clean
 from node.sharing.links.link import DeviceLink, is_link, read_link
@@ -42,14 +43,19 @@ class MachinesFile:
     machines: tuple[SavedMachine, ...]
 
 
+MACHINES: Final[StateFile[MachinesFile]] = StateFile(
+    "machines",
+    partial(unpack, MachinesFile),
+    OnDamage.REFUSE,
+    "no saved machine can be reached by its name",
+    "run `rm {file}`, and add the machines again",
+)
+
+
 def saved_machines(home: Home) -> list[SavedMachine]:
-    """Return the saved machines. Raises UsageError if their file is damaged."""
-    try:
-        return [*unpack(MachinesFile, home.machines.read_bytes()).machines]
-    except FileNotFoundError:
-        return []
-    except MalformedError as error:
-        raise UsageError(f"{home.machines} is damaged: remove it, and add the machines again") from error
+    """Return the saved machines. Raises DamagedFileError."""
+    stored = MACHINES.read(home.machines)
+    return [*stored.machines] if stored else []
 
 
 def find_machine(home: Home, name: str) -> SavedMachine | None:

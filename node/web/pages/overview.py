@@ -75,7 +75,7 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
     recorders = [folder for folder in screen_recorders(home.journals).values() if folder.name not in shared]
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
-        "has_accounts": bool(Accounts(home.web).all()),
+        "has_accounts": bool(Accounts(home.web).damage("accounts") or Accounts(home.web).all()),
         "findings": sorted(findings, key=lambda item: not item[1].stops),
         "labels": {
             row["session"]: annotations[row["session"]]["label"] if row["session"] in annotations else ""

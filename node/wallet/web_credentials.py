@@ -1,0 +1,80 @@
+"""The files of the web UI's credentials (node/web/accounts.py). A damaged one admits nobody, and affects no other."""
+
+import re
+from collections.abc import Callable
+from typing import Final, TypedDict
+
+from node.control.schema import json_as
+from node.files.state_file import OnDamage, StateFile
+
+TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
+_SCOPES: Final = {"read:sessions", "read:proofs", "read:log", "watch", "operate", "pay"}
+_FORMATS: Final = {
+    "role": re.compile("observer|auditor|reviewer|operator"),
+    "passphrase": re.compile(r"\$argon2id\$[A-Za-z0-9+/$=,]{1,117}"),
+    "secret": TOTP_SECRET,
+}
+
+
+class StoredCredential(TypedDict, total=False):
+    """The file of an account, login, link, token or recovery code. Each kind has some of the fields."""
+
+    name: str
+    role: str
+    passphrase: str
+    secret: str
+    of: str
+    """The hash of the TOTP secret that a login's account had."""
+    session: str
+    until: float
+    scopes: list[str]
+    made: int
+
+
+def _with_fields(*required: str) -> Callable[[bytes], StoredCredential]:
+    def parse(data: bytes) -> StoredCredential:
+        record = json_as(StoredCredential)(data)
+        if not record.keys() >= {*required}:
+            raise ValueError("a field is missing")
+        if not all(_FORMATS[field].fullmatch(str(value)) for field, value in record.items() if field in _FORMATS):
+            raise ValueError("a field is malformed")
+        if not _SCOPES.issuperset(record.get("scopes", ())):
+            raise ValueError("a scope is unknown")
+        return record
+
+    return parse
+
+
+def _parse_login(data: bytes) -> StoredCredential:
+    login = _with_fields("name", "until")(data)
+    if ("of" if login["name"] else "role") not in login:
+        raise ValueError("the login has neither an account nor a role")
+    return login
+
+
+WEB_CREDENTIALS: Final = {
+    "accounts": StateFile(
+        "web/accounts/*",
+        _with_fields("role", "passphrase", "secret"),
+        OnDamage.IGNORE,
+        "this account cannot sign in",
+        "run `rm {file}`, and add the account again",
+    ),
+    "links": StateFile("web/links/*", _with_fields("role", "until"), OnDamage.IGNORE, "one sign-in link is refused"),
+    "local": StateFile(
+        "web/local/account", _with_fields("name"), OnDamage.IGNORE, "the launcher signs in without an account"
+    ),
+    "logins": StateFile("web/logins/*", _parse_login, OnDamage.IGNORE, "one browser must sign in again"),
+    "proofs": StateFile(
+        "web/proofs/*", _with_fields("session", "until"), OnDamage.IGNORE, "one link to a proof is refused"
+    ),
+    "recovery": StateFile("web/recovery/*", _with_fields("name"), OnDamage.IGNORE, "one recovery code is refused"),
+    "tokens": StateFile(
+        "web/tokens/*",
+        _with_fields("name", "scopes", "made"),
+        OnDamage.IGNORE,
+        "one API token is refused",
+        "run `rm {file}`, and give its program a new token",
+    ),
+}
+"""Each kind of credential, by its directory in HOME/web."""
