@@ -9,7 +9,16 @@ import trio
 
 from consensus.ids import Millis
 from node.access.calls import APPLY, PROBE, ListenerState
-from node.access.devices import REFUSALS, REVOKED, AccessRecord, device_state, editing, load_record, note_expiries
+from node.access.devices import (
+    REFUSALS,
+    REVOKED,
+    AccessRecord,
+    DeviceState,
+    device_state,
+    editing,
+    load_record,
+    note_expiries,
+)
 from node.access.gateway import AccessGateway
 from node.access.publication import Publication
 from node.access.reports import AccessReports
@@ -94,14 +103,17 @@ class AccessListener:
         now = self._now()
         try:
             record, self.problem = load_record(self._home) if self._home.access_on.exists() else None, ""
+            states = {device.id: device_state(self._home, device, now) for device in (record.devices if record else ())}
         except (CommandError, OSError) as error:
             record, self.problem = None, str(error)
 
         def refusal(wanted: str) -> str:
             if record is None:
                 return self.problem or TURNED_OFF
-            device = record.get(wanted)
-            return REVOKED if device is None else REFUSALS.get(device_state(self._home, device, now), "")
+            # The device was confirmed when it came in. Revoking removes that mark first, and the device afterwards.
+            if wanted not in states or states[wanted] is DeviceState.SUSPENDED:
+                return REVOKED
+            return REFUSALS.get(states[wanted], "")
 
         for visit in self.visits.running:
             if reason := refusal(visit.device.id):
