@@ -33,6 +33,8 @@ class Console:
     """Whether the output has suggested a `lucid-node` command line that does not include --home."""
     last_result: Mapping[str, object] = field(default_factory=dict, init=False, repr=False)
     """The most recent result, whether or not it was printed."""
+    json_warnings: dict[str, object] = field(default_factory=dict, init=False, repr=False)
+    """Fields that are added to the JSON result, even if it is an error."""
     typed_reason: str | None = field(default=None, init=False, repr=False)
     """The answer to `ask_reason`, for the administrative log."""
     logged_sessions: list[str] = field(default_factory=list, init=False, repr=False)
@@ -87,7 +89,7 @@ class Console:
         if self.as_json:
             # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
-            text = json.dumps(data, default=_json_default, ensure_ascii=not is_whole)
+            text = json.dumps({**data, **self.json_warnings}, default=_json_default, ensure_ascii=not is_whole)
             self._print(CONTROLS.sub(lambda control: f"\\u{ord(control[0]):04x}", text))
 
     def log_sessions(self, sessions: Iterable[bytes | str]) -> None:

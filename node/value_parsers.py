@@ -11,7 +11,7 @@ from argparse import ArgumentTypeError
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from itertools import dropwhile
 from typing import Any, Final
 
@@ -315,20 +315,70 @@ def settings(text: str) -> dict[str, Any]:
 
 _DAY: Final = re.compile(r"(\d{1,2})([./])(\d{1,2})\2(\d{4})(?=$|[\sT,])")
 _DATES: Final = "write 2026-12-31, 2026-12-31 14:30, yesterday, or 7 days (ago)"
+_OFFSET: Final = re.compile(r"(?:utc|gmt)?([+-])(0?\d|1[0-4])(?::?([0-5]\d))?")
+LOCAL_ZONE: Final = "local"
+"""The name for this computer's time zone."""
 
 
-def period(text: str, now: datetime) -> tuple[int, int]:
+def zone_name(text: str) -> str:
+    """Parse a name from the time zone database, in any case."""
+    from difflib import get_close_matches
+    from zoneinfo import available_timezones
+
+    wanted = "_".join(line(text).split()).lower()
+    names = {name.lower(): name for name in sorted(available_timezones())}
+    if wanted in names:
+        return names[wanted]
+    names |= {lower.rpartition("/")[2]: name for lower, name in names.items()}
+    closest = get_close_matches(wanted, [word for word in names if len(word) > 3], n=1, cutoff=0.8)
+    raise ArgumentTypeError(
+        f"{text!r} is not a time zone: write one such as {names[closest[0]] if closest else 'Europe/Berlin'} "
+        "(`timedatectl list-timezones` lists them)"
+    )
+
+
+def time_zone(text: str) -> str:
+    """Parse the time zone of dates: a name such as Australia/Sydney, `local`, UTC, or an offset such as UTC+10."""
+    plain = line(text).lower().replace(" ", "").replace("−", "-")
+    if plain == LOCAL_ZONE:
+        return LOCAL_ZONE
+    if plain in {"utc", "gmt", "z"}:
+        return "UTC"
+    if offset := _OFFSET.fullmatch(plain):
+        return f"{offset[1]}{int(offset[2]):02}:{offset[3] or '00'}"
+    if re.fullmatch(r"[a-z]{2,3}t|etc/gmt[+-]\d+", plain):  # EST ignores summer time, and Etc/GMT+10 is UTC-10
+        raise ArgumentTypeError(
+            f"{text!r} is ambiguous: write a name such as Europe/Berlin, an offset such as UTC+10, or {LOCAL_ZONE}"
+        )
+    return zone_name(text)
+
+
+def _tzinfo(zone: str) -> tzinfo | None:
+    """Return the rules for a result of `time_zone`. `datetime` takes None for local time."""
+    if zone in {"UTC", LOCAL_ZONE}:
+        return UTC if zone == "UTC" else None
+    if zone[0] in "+-":
+        return time.fromisoformat(f"00:00{zone}").tzinfo
+    from zoneinfo import ZoneInfo
+
+    return ZoneInfo(zone)
+
+
+def period(text: str, now: datetime, zone: str = "UTC", *, strict: bool = True) -> tuple[int, int]:
     """Parse a day, a month, a minute or FROM..TO into a half-open range of Unix milliseconds.
 
-    Times are in UTC, like the program's output, unless the text has an offset. A duration means that long ago.
+    Times are in `zone`, unless the text has an offset. A duration means that long ago. If `strict`, reject a reversed
+    range, and a time of day that a change of the clocks skips or repeats.
     """
     first, dots, last = line(text).partition("..")
-    begin, end = _period(first.strip(), now)
-    if dots:
-        end = _period(last.strip(), now)[1]
-    if not begin <= end:
+    try:
+        begin = _period(first.strip(), now, _tzinfo(zone), strict=strict)[0].timestamp()
+        end = _period((last if dots else first).strip(), now, _tzinfo(zone), strict=strict)[1].timestamp()
+    except (OverflowError, ValueError):
+        raise ArgumentTypeError(f"{text!r} is out of range: write a date between the years 1970 and 9998") from None
+    if strict and end < begin:
         raise ArgumentTypeError(f"{text!r} ends before it starts: write FROM..TO")
-    return round(begin.timestamp() * 1000), round(end.timestamp() * 1000)
+    return round(begin * 1000), round(end * 1000)
 
 
 def span(text: str) -> tuple[int, int]:
@@ -336,36 +386,35 @@ def span(text: str) -> tuple[int, int]:
     return period(text, datetime.now(UTC))
 
 
-def since(text: str) -> int:
-    """Parse a date and return its first millisecond."""
-    return span(text)[0]
-
-
-def until(text: str) -> int:
-    """Parse a date and return the first millisecond after it."""
-    return span(text)[1]
-
-
-def _period(text: str, now: datetime) -> tuple[datetime, datetime]:
+def _period(text: str, now: datetime, zone: tzinfo | None, *, strict: bool) -> tuple[datetime, datetime]:
     day = timedelta(days=1)
     plain = text.lower()
-    today = now.astimezone(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
+    today = datetime.combine(now.astimezone(zone), time(), zone)
     if plain in {"today", "yesterday"}:
         begin = today if plain == "today" else today - day
         return begin, begin + day
     if plain == "now":
         return now, now
     if month := re.fullmatch(r"(\d{4})-(0[1-9]|1[0-2])", plain):
-        begin = datetime(int(month[1]), int(month[2]), 1, tzinfo=UTC)
+        begin = datetime(int(month[1]), int(month[2]), 1, tzinfo=zone)
         return begin, (begin + 31 * day).replace(day=1)
+    if re.fullmatch(r"[\d./-]+\+[\d:]+", plain):  # `fromisoformat` would take the offset for a time of day
+        raise ArgumentTypeError(f"{text!r} has an offset but no time: write one such as 2026-12-31T00:00+10:00")
     try:
         moment = datetime.fromisoformat(_iso(text.removesuffix(" UTC")))
     except ValueError as error:
         if re.search(r"\d.*[^\W\d]$", plain):
             return (ago := now - timedelta(seconds=duration(plain.removesuffix("ago")))), ago
         raise ArgumentTypeError(f"{text!r} is not a date: {_DATES}") from error
-    begin = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
-    return begin, begin + (day, timedelta(minutes=1), timedelta(seconds=1))[min(text.partition("+")[0].count(":"), 2)]
+    begin = moment if moment.tzinfo else moment.replace(tzinfo=UTC if text.endswith(" UTC") else zone)
+    colons = (re.sub(r"[+-][\d:]+$", "", text) if moment.tzinfo else text).count(":")
+    if not colons:
+        return begin, begin + day
+    if strict and begin.timestamp() != begin.replace(fold=1).timestamp():
+        raise ArgumentTypeError(
+            f"{text!r} is skipped or repeated when the clocks change: add the offset from UTC, such as +02:00"
+        )
+    return begin, begin.astimezone(UTC) + timedelta(seconds=60 if colons == 1 else 1)
 
 
 def _iso(text: str) -> str:

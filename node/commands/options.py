@@ -89,6 +89,8 @@ class CommandParser(argparse.ArgumentParser):
         self.commands: list[CommandParser] = []
         self.common: Sequence[str] = ()
         """The subcommands that `--help` describes. Empty for all."""
+        self.finish_arguments: Callable[[argparse.Namespace], None] = lambda _args: None
+        """Converts the values that depend on another option. It may raise ArgumentTypeError."""
         self.take_words: Callable[[argparse.Namespace, list[str]], None] | None = None
         """Takes the positional arguments after an option, for which argparse has no place once it has read a list."""
         self._examples: Sequence[str] = ()
@@ -177,6 +179,10 @@ class CommandParser(argparse.ArgumentParser):
         """
         self._load()
         parsed, unknown = super().parse_known_args(args, namespace)
+        try:
+            self.finish_arguments(parsed)
+        except argparse.ArgumentTypeError as error:
+            self.error(str(error))
         if unknown and self.take_words is not None:
             end = unknown.index("--") if "--" in unknown else len(unknown)
             if not any(map(self._parse_optional, unknown[:end])):

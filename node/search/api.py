@@ -68,13 +68,14 @@ class SearchApi:
             names = await trio.to_thread.run_sync(PeerNames(self._opened.home.names).all)
             query = SearchQuery(arguments["query"], names)
             sessions = await listed.newest_first()
+            in_range = await _in_range(listed, arguments)
             if "guest" in _kinds(arguments) and (visited := await listed.visited_by(query.guests())):
-                sessions = [
+                in_range = [
                     each._replace(guests=visited[each.session]) if each.session in visited else each
-                    for each in sessions
+                    for each in in_range
                 ]
             with explain_os_errors("the search index cannot be read"):
-                return await trio.to_thread.run_sync(self._run, searcher, sessions, query, arguments, only)
+                return await trio.to_thread.run_sync(self._run, searcher, sessions, in_range, query, arguments, only)
 
     async def _resolve(self, prefix: str) -> SessionId:
         if not is_id_prefix(prefix):
@@ -85,6 +86,7 @@ class SearchApi:
         self,
         searcher: Searcher,
         sessions: Sequence[SearchableSession],
+        in_range: Sequence[SearchableSession],
         query: SearchQuery,
         arguments: calls.SearchArguments,
         only: SessionId | None,
@@ -95,7 +97,7 @@ class SearchApi:
             home.search.remove_all()
         kinds = _kinds(arguments)
         searcher.refresh()
-        results, following = _page(searcher, sessions, query, kinds, arguments, only) if query.words else ([], None)
+        results, following = _page(searcher, in_range, query, kinds, arguments, only) if query.words else ([], None)
         searcher.refresh()  # the search may have removed a damaged index
         setting, before = config.search_languages, self._ocr
         if self._ocr is None or self._ocr[0] != setting or self._ocr[1].problem or self._ocr[1].missing:
@@ -105,6 +107,17 @@ class SearchApi:
             self._on_damage()  # a language may have been installed, which the indexer's scheduler cannot see
         content = arguments["content"] and config.search_index
         return {"sessions": results, "next": following, "content": content, "index": status}
+
+
+async def _in_range(listed: SearchableSessions, arguments: calls.SearchArguments) -> list[SearchableSession]:
+    """Return the sessions that the dates select, newest first."""
+    since = arguments.get("since", 0)
+    if arguments.get("overlap"):
+        return await listed.running_between(since, arguments.get("until"))
+    sessions = await listed.newest_first()
+    if "since" not in arguments and "until" not in arguments:
+        return sessions
+    return [each for each in sessions if each.started and since <= each.started < arguments.get("until", math.inf)]
 
 
 def _kinds(arguments: calls.SearchArguments) -> Sequence[str]:
@@ -130,9 +143,6 @@ def _page(
     """Return a page and the cursor of the next: the last session as STARTED-ID or, within one session, a hit number."""
     after = arguments.get("after", "")
     limit = arguments.get("limit", calls.PAGE)
-    if "since" in arguments or "until" in arguments:
-        since, until = arguments.get("since", 0), arguments.get("until", math.inf)
-        sessions = [each for each in sessions if each.started and since <= each.started < until]
     if only is not None:
         if not re.fullmatch("[0-9]{0,9}", after):
             raise UsageError(_BAD_CURSOR)

@@ -24,6 +24,7 @@ class SearchArguments(TypedDict):
     after: NotRequired[Annotated[str, "The `next` of the previous page."]]
     since: NotRequired[Annotated[Time, "Find only sessions that started at this time or later."]]
     until: NotRequired[Annotated[Time, "Find only sessions that started before this time."]]
+    overlap: NotRequired[Annotated[bool, "Also find sessions that started before `since` and were still running."]]
 
 
 class SearchHit(TypedDict):

@@ -13,8 +13,10 @@ from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.entry_view import STAMP, VIEW
+from node.sessions.records import load_one
 from node.store import Key, Store
 from node.store.index_entry import IndexEntry
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Participant, Role
 
 _KEY: Final = b"K" * 32
@@ -68,6 +70,7 @@ class SearchableSessions:
         self._annotated = dict[SessionId, _Annotated]()
         self._listed = list[SearchableSession]()
         self._state: object = None
+        self._ends = dict[SessionId, int]()
         self._visited = dict[str, list[SessionId]]()
         self._visited_state: object = None
 
@@ -80,6 +83,28 @@ class SearchableSessions:
             self._listed = await self._list()
             self._state = state
         return self._listed
+
+    async def running_between(self, begin: int, end: int | None) -> list[SearchableSession]:
+        """Return the sessions that a listing shows for this range of time, newest first."""
+        running = []
+        for listed in await self.newest_first():
+            # The end of a session on another device is unknown, and it only matters if the session started earlier.
+            needs_end = listed.is_closed is not None and listed.started < begin
+            ended = await self._end_of(listed) if needs_end else listed.started
+            if summaries.overlaps(listed.started, ended, begin, end):
+                running.append(listed)
+        return running
+
+    async def _end_of(self, listed: SearchableSession) -> int:
+        """Return the time at which a local session ended, or the current time if it is open."""
+        if listed.is_closed and listed.session not in self._ends:
+            key = listed.started, listed.session
+            summary = summaries.read_row(key, await self._store.get(summaries.TABLE, key) or b"")
+            if summary is None and (records := await load_one(self._store, listed.session, with_heads=False)):
+                summary = records.summary()
+            if summary is not None and summary.ended:
+                self._ends[listed.session] = summary.ended
+        return self._ends.get(listed.session) or wall_ms()
 
     async def visited_by(self, guests: Sequence[str]) -> dict[SessionId, list[str]]:
         """Return the closed sessions whose manifests name any of these guests, each with those that it names."""

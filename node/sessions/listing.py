@@ -25,7 +25,7 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, newest
 from node.sessions.replicas.placement import stored_replication
-from node.sessions.summaries import Summary
+from node.sessions.summaries import Summary, overlaps
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import Reader, has_store
 from pipeline.clock import wall_ms
@@ -142,8 +142,7 @@ class Selection:
         """Return whether a local session matches the time and duration filters."""
         length_s = ((of.ended or now) - of.started) / 1000
         return (
-            (of.ended or now) >= self.begin
-            and (self.end is None or of.started < self.end)
+            overlaps(of.started, of.ended or now, self.begin, self.end)
             and (self.longer_s is None or length_s > self.longer_s)
             and (self.shorter_s is None or length_s < self.shorter_s)
         )

@@ -55,6 +55,11 @@ class Summary(NamedTuple):
         return encode([_VERSION, b"".join(self.files), *figures])
 
 
+def overlaps(started: int, ended: int, begin: int, end: int | None) -> bool:
+    """Return whether a session was running at some time from `begin` until before `end`."""
+    return ended >= begin and (end is None or started < end)
+
+
 def build_summary(opening: Opening, manifest: Manifest | None, chunks: Sequence[Chunk]) -> Summary:
     """Build the summary of a session from its records. The chunks must be in order."""
     return Summary(

@@ -21,7 +21,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.updates import debian
-from node.value_parsers import decode_text, line
+from node.value_parsers import decode_text, line, zone_name
 from node.wallet.passphrases import read_other_passphrase
 
 FILE_BYTES_MAX: Final = 4 << 20
@@ -143,13 +143,10 @@ def _is_country(code: str) -> bool:
 
 
 def _time_zone(text: str) -> str:
-    wanted = "_".join(line(text).split()).lower()
-    for name in zoneinfo.available_timezones():
-        if name.lower() == wanted:
-            return name
-    raise UsageError(
-        f"{text!r} is not a time zone: write one such as Europe/Berlin (`timedatectl list-timezones` lists them)"
-    )
+    try:
+        return zone_name(text)
+    except argparse.ArgumentTypeError as error:
+        raise UsageError(str(error)) from error
 
 
 def _host_name(text: str) -> str:

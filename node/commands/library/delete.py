@@ -59,7 +59,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _select(args: argparse.Namespace, caller: NodeCaller, console: Console) -> tuple[list[str], list[str]]:
     """Return the matching sessions that can be deleted, and the others."""
     named, skipped = list[str](), list[str]()
-    for row in matching_sessions(args, caller, is_local=True):
+    for row in matching_sessions(args, caller, console, is_local=True):
         if row["legal_hold"] or row["recorder"]:
             obstacle = "on legal hold" if row["legal_hold"] else "being recorded"
             console.warn(f"session {row['session'][:12]} is kept: it is {obstacle}")

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Callable
 
-from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
+from node.commands.library.session_filters import add_filters, has_filters, is_changeable, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count
 from node.exits import DONE, NotFoundError, UsageError
@@ -27,7 +27,7 @@ from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove the label of sessions."""
     caller = NodeCaller(home, args.passphrase_file)
-    sessions = _select(args, caller, "name either the sessions or a filter, and then the label")
+    sessions = _select(args, caller, console, "name either the sessions or a filter, and then the label")
     if is_id_prefix(args.text) and len(args.text) >= min([8, *map(len, filter(is_id_prefix, args.session))]):
         console.warn(f"{args.text} looks like a session ID, but the last argument is used as the label")
     if len(sessions) == 1:
@@ -53,7 +53,7 @@ def note(args: argparse.Namespace, home: Home, console: Console) -> int:
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Place a legal hold on sessions, or with --release remove it."""
     caller = NodeCaller(home, args.passphrase_file)
-    sessions = _select(args, caller, "name either the sessions or a filter")
+    sessions = _select(args, caller, console, "name either the sessions or a filter")
     reason = args.reason or ""
     if args.release and args.reason is None:
         reason = console.ask_reason("Why is the hold released?")
@@ -87,12 +87,12 @@ def _warn_of_several_holds(changes: list[AnnotationChange], console: Console) ->
             )
 
 
-def _select(args: argparse.Namespace, caller: NodeCaller, usage: str) -> list[str]:
+def _select(args: argparse.Namespace, caller: NodeCaller, console: Console, usage: str) -> list[str]:
     if bool(args.session) is has_filters(args):
         raise UsageError(f"{usage}: `lucid-node sessions` lists the sessions")
     if args.session:
         return list(args.session)
-    rows = [row for row in matching_sessions(args, caller) if row["state"] != "deleted" or row["legal_hold"]]
+    rows = [row for row in matching_sessions(args, caller, console) if is_changeable(row)]
     if not rows:
         raise NotFoundError("only deleted sessions match: `lucid-node sessions` lists all")
     return [row["session"] for row in rows]

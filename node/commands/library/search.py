@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from node import value_parsers
+from node.commands import date_options
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, clock, format_count, format_time
 from node.control.client import ask
@@ -190,11 +191,11 @@ def define_search(parser: CommandParser) -> None:
     parser.add_argument(
         "--since",
         metavar="DATE",
-        type=value_parsers.since,
+        type=date_options.since,
         help='only sessions that started at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
     )
     parser.add_argument(
-        "--until", metavar="DATE", type=value_parsers.until, help="only sessions that started at this time or earlier"
+        "--until", metavar="DATE", type=date_options.until, help="only sessions that started at this time or earlier"
     )
     parser.add_argument(
         "--limit",
@@ -212,3 +213,4 @@ def define_search(parser: CommandParser) -> None:
         "rebuild": "remove the index and build it again",
     }.items():
         actions.add_argument(f"--{action}", dest="action", action="store_const", const=action, help=text)
+    date_options.add_time_zone(parser)

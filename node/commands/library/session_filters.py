@@ -5,7 +5,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
+from node.commands import date_options
 from node.commands.options import CommandParser, SingleValue
+from node.console import Console, format_count
 from node.exits import NotFoundError, UsageError
 from node.ordinary_text import fold_text
 from node.sessions.listing import STATES, ListedSession, Selection, list_sessions
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from node.sessions.local_fallback import NodeCaller
 
 _VALUES: Final = ("last", "on", "since", "until", "longer_than", "shorter_than", "state", "label", "search")
+_IDS_SHOWN: Final = 5
 
 
 def has_filters(args: argparse.Namespace) -> bool:
@@ -41,17 +44,46 @@ def read_filters(args: argparse.Namespace, page: int | None = None) -> Selection
     )
 
 
-def matching_sessions(args: argparse.Namespace, caller: "NodeCaller", *, is_local: bool = False) -> list[ListedSession]:
+def matching_sessions(
+    args: argparse.Namespace, caller: "NodeCaller", console: Console, *, is_local: bool = False
+) -> list[ListedSession]:
     """Return the sessions that a command is to change. Raise CommandError if there are none."""
     for name in ("label", "search"):
         if getattr(args, name) is not None and not fold_text(getattr(args, name)):  # such as an accent on its own
             raise UsageError(f"an empty --{name} would match every session: give a text, or use --all")
     wanted = replace(read_filters(args), is_local=is_local)
     caller.home.check()
-    rows = list_sessions(LocalSessions.of(caller.home), wanted, caller.unlock).rows
+    sessions = LocalSessions.of(caller.home)
+    rows = list_sessions(sessions, wanted, caller.unlock).rows
+    in_local_time = replace(read_filters(argparse.Namespace(**vars(args) | args.local_dates)), is_local=is_local)
+    if in_local_time != wanted:
+        _warn_of_local_time(console, rows, list_sessions(sessions, in_local_time, caller.unlock).rows)
     if not rows:
         raise NotFoundError("no session matches: `lucid-node sessions` lists all")
     return rows
+
+
+def is_changeable(row: ListedSession) -> bool:
+    """Return whether a session still exists, or still has a hold to release."""
+    return row["state"] != "deleted" or row["legal_hold"]
+
+
+def _warn_of_local_time(console: Console, utc_rows: list[ListedSession], local_rows: list[ListedSession]) -> None:
+    in_utc, in_local = ({row["session"] for row in rows if is_changeable(row)} for rows in (utc_rows, local_rows))
+    if in_utc == in_local:
+        return
+    only_utc, only_local = sorted(in_utc - in_local), sorted(in_local - in_utc)
+    changes = [f"{verb} {_name(ids)}" for verb, ids in (("leave out", only_utc), ("add", only_local)) if ids]
+    console.warn(
+        f"dates are in UTC, and this computer's time zone would {' and '.join(changes)}: "
+        "choose with --time-zone local or --time-zone UTC"
+    )
+    console.json_warnings["time_zone_warning"] = {"only_utc": only_utc, "only_local": only_local}
+
+
+def _name(sessions: list[str]) -> str:
+    shown = ", ".join(session[:12] for session in sessions[:_IDS_SHOWN])
+    return f"{format_count(len(sessions), 'session')} ({shown}{', …' if len(sessions) > _IDS_SHOWN else ''})"
 
 
 def add_filters(parser: CommandParser, all_help: str = "all sessions", *, only_lists: bool = False) -> None:
@@ -66,18 +98,18 @@ def add_filters(parser: CommandParser, all_help: str = "all sessions", *, only_l
         "--on",
         metavar="DATE",
         action=once,
-        type=value_parsers.span,
+        type=date_options.span,
         help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
     )
     filters.add_argument(
         "--since",
         metavar="DATE",
         action=once,
-        type=value_parsers.since,
+        type=date_options.since,
         help='running at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
     )
     filters.add_argument(
-        "--until", metavar="DATE", action=once, type=value_parsers.until, help="running at this time or earlier"
+        "--until", metavar="DATE", action=once, type=date_options.until, help="running at this time or earlier"
     )
     filters.add_argument(
         "--longer-than",
@@ -106,3 +138,4 @@ def add_filters(parser: CommandParser, all_help: str = "all sessions", *, only_l
         action=once,
         help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
     )
+    date_options.add_time_zone(parser)

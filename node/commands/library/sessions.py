@@ -186,7 +186,7 @@ def define_sessions(parser: CommandParser) -> None:
         "Shows each session's state and where it is backed up. In a network, it also shows the number of replicas "
         "and the state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
-        "Dates are in UTC.",
+        "Times are shown in UTC.",
         "The `chain` column, such as `final 18–49–53`, shows the anchoring state and the numbers of the blocks that "
         "contain the session's opening, latest head and closing. `verify` prints slot numbers instead, which are "
         "higher if some slots had no block. `anchors on NAME` marks final anchors from before a `network move`.",

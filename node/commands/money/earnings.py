@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from io import StringIO
 from pathlib import Path
 
-from node import value_parsers
 from node.accounts.calls import MintedReward
 from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
 from node.amounts import format_amount, format_coins
+from node.commands import date_options
 from node.commands.money.payout_requests import explain_requests
 from node.commands.options import CommandParser, not_logged
 from node.commands.storage.keys import write_new_file
@@ -149,7 +149,8 @@ def define_earnings(parser: CommandParser) -> None:
     parser.add_argument(
         "--since",
         metavar="DATE",
-        type=value_parsers.since,
+        type=date_options.since,
         help='only earnings from this date on: 2026-12-31, 2026-12, "90 days"',
     )
     parser.add_argument("--csv", metavar="FILE", help="also write every reward and payout to a new CSV file")
+    date_options.add_time_zone(parser)

@@ -10,6 +10,7 @@ from node import value_parsers
 from node.admin_log.entries import OUTCOMES, AdminEntry
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
+from node.commands import date_options
 from node.commands.options import SESSION_HELP, CommandParser, not_logged
 from node.console import Console, format_count, format_time
 from node.exits import DONE, UsageError
@@ -92,13 +93,14 @@ def define_log(parser: CommandParser) -> None:
     parser.add_argument(
         "--since",
         metavar="DATE",
-        type=value_parsers.since,
+        type=date_options.since,
         help='at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
     )
-    parser.add_argument("--until", metavar="DATE", type=value_parsers.until, help="at this time or earlier")
+    parser.add_argument("--until", metavar="DATE", type=date_options.until, help="at this time or earlier")
     parser.add_argument("--last", metavar="N", type=value_parsers.count, help="only the newest N entries")
     parser.add_argument("--all", action="store_true", help="all entries, even on a terminal")
     parser.add_command("export", "write the log as JSON Lines, for a SIEM or an auditor", _define_export)
+    date_options.add_time_zone(parser)
 
 
 def _define_export(parser: CommandParser) -> None:

@@ -10,7 +10,6 @@ from functools import partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
-from node import value_parsers
 from node.backup.create import back_up_and_record
 from node.backup.destinations.cache import read_access
 from node.backup.destinations.connection import destination_warnings, open_destination
@@ -24,6 +23,7 @@ from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
+from node.commands import date_options
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
@@ -445,7 +445,7 @@ def _define_restore(parser: CommandParser) -> None:
     snapshot.add_argument(
         "--at",
         metavar="DATE",
-        type=value_parsers.since,
+        type=date_options.since,
         help="restore the newest snapshot from before this date (default: the newest that has every session)",
     )
     snapshot.add_argument("--snapshot", metavar="ID", help="restore this snapshot, as `backup list` shows it")
@@ -459,6 +459,7 @@ def _define_restore(parser: CommandParser) -> None:
         action="store_true",
         help="also restore the recordings that were at store.chunks_to, if that location is lost too",
     )
+    date_options.add_time_zone(parser)
 
 
 def _define_check(parser: CommandParser) -> None:
@@ -486,7 +487,7 @@ def _define_forget(parser: CommandParser) -> None:
     parser.add_argument(
         "--before",
         metavar="DATE",
-        type=value_parsers.since,
+        type=date_options.since,
         help='remove the snapshots from before this date, except the newest: 2026-12-31, 2026-12, "90 days"',
     )
     parser.add_argument(
@@ -503,6 +504,7 @@ def _define_forget(parser: CommandParser) -> None:
         help="also remove snapshots and leftover records with sessions that are missing from the newest snapshot, "
         "and the last snapshot with a legal hold on a session",
     )
+    date_options.add_time_zone(parser)
 
 
 def _define_unlock(parser: CommandParser) -> None:

@@ -85,7 +85,7 @@ async def search_sessions(
     try:
         period = selection(dates.get("from", ""), dates.get("to", ""), "", (), held=False)
         arguments = SearchArguments(
-            query=q, content=content, kind=kind, session=session, after=after, since=period.begin
+            query=q, content=content, kind=kind, session=session, after=after, since=period.begin, overlap=True
         )
         if period.end is not None:
             arguments["until"] = period.end

@@ -117,6 +117,8 @@ async def test_the_page_shows_hits_by_role_and_only_an_operator_switches_the_ind
         assert "Text on screen is read in English." in (await client.get("/search")).text
         for dates, hits in (("from=2023-11-01&to=2023-11-30", 1), ("from=2023-12-01", 0), ("to=2023-10-31", 0)):
             assert (await client.get(f"/search?q=plan&{dates}")).text.count("card found") == hits, dates
+        while_running = "from=2023-11-14T22:13:20.5Z"
+        assert (await client.get(f"/search?q=plan&{while_running}")).text.count("card found") == 1
         assert (await client.get("/search?q=+&from=2023-12-01&to=")).headers["location"] == "/sessions?from=2023-12-01"
         home.write_settings({"search_languages": "not_installed"})
         assert "tesseract-ocr-not-installed" in (await client.get("/search")).text
