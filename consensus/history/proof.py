@@ -46,6 +46,7 @@ from consensus.blocks.voter_changes import is_safe_change, sponsor_of
 from consensus.encoding import MalformedError, Value, decode
 from consensus.errors import LucidError
 from consensus.history.assumptions import Term, assumptions, fewest_liars, liars_needed
+from consensus.history.statements import Claim
 from consensus.ids import Digest, Network, NodeId
 from consensus.params import ERA_LOT, RULES_1, RULES_2, SMALL
 from consensus.records import Added, Between, Most, Size, unpack
@@ -63,10 +64,10 @@ HEADERS_MAX: Final = 1 << 19
 VOTER_BYTES: Final = 64
 SIGNATURE_BYTES: Final = 64
 
-HEADER_ALONE: Final = "what the block carries: its header alone was looked at"
-FROM_GENESIS: Final = "a history in which the genesis Server and its successors were honest contains this anchor"
+HEADER_ALONE: Final = Claim.HEADER_ALONE.state()
+FROM_GENESIS: Final = Claim.FROM_GENESIS.state()
 """The guarantee of a proof that starts at the genesis (docs/internals/protocol.md §9)."""
-FROM_FOUNDERS: Final = "that the final chain contains this anchor, unless its voters signed a second history"
+FROM_FOUNDERS: Final = Claim.FROM_FOUNDERS.state()
 """The same for a proof that reaches rules 2, under which the first founder has no special role."""
 
 
@@ -383,29 +384,25 @@ def _verdict(
     if is_genesis:
         proven = [FROM_FOUNDERS if assumed else FROM_GENESIS]
     elif not counts:
-        proven = [f"the history of the checkpoint of HOUR {trust.hour} that is trusted contains this anchor"]
+        proven = [Claim.TRUSTED_HISTORY.state(trust.hour)]
     else:
-        voters = f"the voters of the checkpoint of HOUR {trust.hour} and their successors"
-        proven = [f"a history in which {voters} were honest contains this anchor"]
+        proven = [Claim.FROM_CHECKPOINT.state(trust.hour)]
     not_proven = [HEADER_ALONE]
     if counts:
         (first, of, _), (second, _, _) = counts[-2:]
-        proven += [
-            f"hand-overs from the voters of the trust point to those who voted: {len(proof.hand_overs)}",
-            f"the checkpoint of HOUR {final.hour} is final: {first} and {second} of {of} voters agreed",
-        ]
-        not_proven.append("that era keys were erased: who holds those of a past quorum can make another history")
-    proven.append(f"headers from the block of slot {header.slot} to that checkpoint: {len(proof.headers)}")
+        proven += [Claim.HAND_OVERS.state(len(proof.hand_overs)), Claim.FINAL.state(final.hour, first, second, of)]
+        not_proven.append(Claim.KEYS_ERASED.state())
+    proven.append(Claim.HEADERS.state(header.slot, len(proof.headers)))
     earlier = [count for count in counts if count.rules == RULES_1]
     large = [count for count in earlier if count.of >= SMALL]
     if large:
         votes, of, _ = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
-        not_proven.append(f"who of the voters was active, or expelled: at the least {votes} of all {of} agreed")
+        not_proven.append(Claim.ACTIVE_VOTERS.state(votes, of))
         if all(3 * count.votes > 2 * count.of for count in counts):
-            proven.append("over two thirds of all voters agreed each time, and so of the active, whoever they were")
+            proven.append(Claim.TWO_THIRDS.state())
     is_small = len(large) < len(earlier)
     if is_small:
-        not_proven.append("that the Server signed no second history: among fewer than seven voters its vote decides")
+        not_proven.append(Claim.SERVER_DECIDES.state())
     kind: Literal["genesis", "checkpoint", "server"] = "genesis" if is_genesis else "checkpoint"
     return ChainVerdict(
         trust="server" if is_small else kind,

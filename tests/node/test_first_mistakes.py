@@ -1,12 +1,12 @@
 """The messages for mistakes that new users make name the cause and the fix."""
 
 import gzip
-import json
 import re
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from consensus.history.statements import Claim
 from node.cli import main
 from node.commands.library.finality_text import plain_statement
 from node.home.data_directory import Home
@@ -155,10 +155,8 @@ def test_verify_explains_how_to_get_missing_chunks(recorded, home, capsys):
 
 
 def test_finality_statements_are_reworded_with_their_numbers():
-    lists = re.findall(r'"(?:not_)?proven": (\[.*?\])', (FOLDER / "chain_proof_v1.json").read_text(), re.DOTALL)
-    statements = {statement for text in lists for statement in json.loads(text)}
-    assert len(statements) > 8
-    for statement in statements:
+    for claim in Claim:
+        statement = claim.state(11, 12, 13, 14)
         plain = plain_statement(statement, "this checkpoint")
         assert plain != statement
         assert sorted(re.findall(r"\d+", plain)) == sorted(re.findall(r"\d+", statement))

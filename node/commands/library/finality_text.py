@@ -3,54 +3,47 @@
 The statements themselves are fixed by the protocol's test vectors and appear unchanged in `--json` output.
 """
 
-import re
 from typing import Final
 
+from consensus.history.statements import Claim, Statement
+
 _WORDING: Final = {
-    "a history in which the genesis Server and its successors were honest contains this anchor": (
+    Claim.FROM_GENESIS: (
         "that the chain contains {subject}, provided that the network's founding server and its successors were honest"
     ),
-    "that the final chain contains this anchor, unless its voters signed a second history": (
-        "that the final chain contains {subject}, unless its voters signed a second history"
-    ),
-    "the history of the checkpoint of HOUR # that is trusted contains this anchor": (
-        "that the chain up to the trusted checkpoint of epoch {0} contains {subject}"
-    ),
-    "a history in which the voters of the checkpoint of HOUR # and their successors were honest contains this anchor": (
+    Claim.FROM_FOUNDERS: ("that the final chain contains {subject}, unless its voters signed a second history"),
+    Claim.TRUSTED_HISTORY: ("that the chain up to the trusted checkpoint of epoch {0} contains {subject}"),
+    Claim.FROM_CHECKPOINT: (
         "that the chain contains {subject}, provided that the voters of the trusted checkpoint of epoch {0} and their "
         "successors were honest"
     ),
-    "hand-overs from the voters of the trust point to those who voted: #": (
+    Claim.HAND_OVERS: (
         "that the voters who confirmed it derive their voting rights from the trusted voters (handovers between: {0})"
     ),
-    "the checkpoint of HOUR # is final: # and # of # voters agreed": (
+    Claim.FINAL: (
         "that the checkpoint of epoch {0} is final: of {3} voters, {1} confirmed it in the first round and {2} in the "
         "second"
     ),
-    "headers from the block of slot # to that checkpoint: #": (
-        "that an unbroken sequence of blocks leads from slot {0} to that checkpoint (blocks: {1})"
-    ),
-    "over two thirds of all voters agreed each time, and so of the active, whoever they were": (
+    Claim.HEADERS: ("that an unbroken sequence of blocks leads from slot {0} to that checkpoint (blocks: {1})"),
+    Claim.TWO_THIRDS: (
         "that more than two thirds of all voters agreed in every round, and therefore also of the active voters"
     ),
-    "what the block carries: its header alone was looked at": "the content of the block: only its header was checked",
-    "that era keys were erased: who holds those of a past quorum can make another history": (
+    Claim.HEADER_ALONE: "the content of the block: only its header was checked",
+    Claim.KEYS_ERASED: (
         "that old voting keys were erased: anyone who has the keys of a past quorum could forge a different chain"
     ),
-    "who of the voters was active, or expelled: at the least # of all # agreed": (
-        "which voters were active or had been expelled: at least {0} of all {1} agreed"
-    ),
-    "that the Server signed no second history: among fewer than seven voters its vote decides": (
+    Claim.ACTIVE_VOTERS: ("which voters were active or had been expelled: at least {0} of all {1} agreed"),
+    Claim.SERVER_DECIDES: (
         "that the fallback proposer did not also sign a different chain: with fewer than seven voters, its vote decides"
     ),
 }
-"""The printed text of each statement, looked up with # in place of each number."""
 
 
 def plain_statement(statement: str, subject: str) -> str:
     """Reword a finality statement about `subject`, such as "this checkpoint". Other statements are unchanged."""
-    wording = _WORDING.get(re.sub(r"\d+", "#", statement))
-    return statement if wording is None else wording.format(*re.findall(r"\d+", statement), subject=subject)
+    if not isinstance(statement, Statement):
+        return statement
+    return _WORDING[statement.claim].format(*statement.numbers, subject=subject)
 
 
 def describe_trust(trust: str, epoch: int = 0, liars: int | None = None) -> str:
