@@ -109,6 +109,9 @@ class Versions:
         self.proven = path / "proven"
         self.root = path / "root.json"
         self.trusted = path / "trusted"
+        self.offline = path / "offline"
+        """Exists if the latest trial failed only for lack of a connection. Older versions must be able to read the
+        state, so it cannot get a field for this."""
         self._all = path / "versions"
         self._state = path / "state"
         self._copy = path / "state.copy"

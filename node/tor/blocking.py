@@ -10,7 +10,7 @@ import trio
 
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
-from node.tor.interface import UNREACHABLE_ADVICE, ManagedTor, Tor, TorLimits, TorOutdatedError, TorState
+from node.tor.interface import ManagedTor, Tor, TorLimits, TorOutdatedError, TorState
 from node.tor.supervisor import NOT_STARTED, open_tor
 
 BOOTSTRAP_TIMEOUT_S: Final = 300.0
@@ -18,10 +18,13 @@ BOOTSTRAP_TIMEOUT_S: Final = 300.0
 FAILURE_CHECK_S: Final = 0.5
 
 
-async def wait_bootstrapped(tor: Tor, report: Callable[[str], None], failure: Callable[[], str] = lambda: "") -> None:
+async def wait_bootstrapped(
+    tor: Tor, report: Callable[[str], None], failure: Callable[[], str] = lambda: "", unreachable: str = ""
+) -> None:
     """Wait until tor has bootstrapped, passing progress to `report`. Raises UnavailableError.
 
-    `failure` returns the reason why tor's supervisor has given up, if it has.
+    `failure` returns the reason why tor's supervisor has given up, if it has. `unreachable` precedes each report
+    while tor cannot connect to its network.
     """
     deadline = trio.current_time() + BOOTSTRAP_TIMEOUT_S
     reported = (-1, False)
@@ -31,9 +34,9 @@ async def wait_bootstrapped(tor: Tor, report: Callable[[str], None], failure: Ca
             raise UnavailableError(reason)
         if (is_down and status.reason != NOT_STARTED) or trio.current_time() >= deadline:
             raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
-        if not is_down and (news := (status.progress, UNREACHABLE_ADVICE in status.reason)) != reported:
+        if not is_down and (news := (status.progress, status.is_unreachable)) != reported:
             reported = news
-            report(f"tor: {status.progress} %, {status.reason}")
+            report(f"{unreachable if status.is_unreachable else ''}tor: {status.progress} %, {status.reason}")
         with trio.move_on_after(FAILURE_CHECK_S):
             await tor.changed(status)
 

@@ -63,6 +63,8 @@ class TorStatus:
     version: str = ""
     onions: tuple[Onion, ...] = ()
     """Our published onion services, sorted by address."""
+    is_unreachable: bool = False
+    """Whether tor is bootstrapping, and cannot connect to its network."""
 
 
 class LatestStatus:

@@ -95,6 +95,7 @@ class SupervisedTor:
         self._ended = ""
         """The last output of the previous process, shown until the new one responds."""
         self._phase = ""
+        self._is_unreachable = False
         self._progress = -1
         """Bootstrap progress in percent, or -1 before tor is queried. UP also requires our services to be published."""
 
@@ -220,7 +221,8 @@ class SupervisedTor:
             await trio.sleep(self._limits.stalled_s / 10)
             if self._progress != progress:
                 progress, since = self._progress, trio.current_time()
-            elif trio.current_time() - since >= self._limits.stalled_s and UNREACHABLE_ADVICE not in self._phase:
+            elif trio.current_time() - since >= self._limits.stalled_s and not self._is_unreachable:
+                self._is_unreachable = True
                 self._phase += f": cannot reach the Tor network; {UNREACHABLE_ADVICE}"
                 self._update_status()
 
@@ -230,6 +232,7 @@ class SupervisedTor:
         self._phase = f"{phase.get('SUMMARY', 'connecting to the network')} ({phase.get('TAG', 'starting')})"
         if warning := phase.get("WARNING"):
             self._phase += f": {warning}; {UNREACHABLE_ADVICE}"
+        self._is_unreachable = bool(warning)
         self._update_status()
         return self._progress == 100
 
@@ -318,7 +321,8 @@ class SupervisedTor:
         else:
             state = TorState.UP
             why = ""
-        self._status.set(TorStatus(state, why, self._progress, self._version, self._ours.published))
+        is_unreachable = state is TorState.BOOTSTRAPPING and self._is_unreachable
+        self._status.set(TorStatus(state, why, self._progress, self._version, self._ours.published, is_unreachable))
 
     def _set_state(self, state: TorState, reason: str) -> None:
         self._status.set(TorStatus(state, reason, version=self._version))

@@ -12,7 +12,7 @@ from node.appliance import access_units, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME
 from node.exits import CommandError, UnavailableError
-from node.updates.rollback import OFFLINE, ProgramCheck
+from node.updates.rollback import NodeOfflineError, ProgramCheck
 
 if TYPE_CHECKING:
     from node.health.calls import DaemonStatus
@@ -69,7 +69,10 @@ def watch_service(
     now: Callable[[], float],
     sleep: Callable[[float], None],
 ) -> str:
-    """Watch the service. Return its problem, or an empty string once it has been healthy for `well_s` seconds."""
+    """Watch the service. Return its problem, or an empty string once it has been healthy for `well_s` seconds.
+
+    Raises NodeOfflineError after `tor_s` seconds without a network.
+    """
     up = well = None
     while True:
         sleep(POLL_S)
@@ -89,7 +92,9 @@ def watch_service(
             well = None
             if now() - up > tor_s:
                 state_of_tor = "it does not respond" if tor is None else f"its tor is {tor['state']}"
-                return f"{OFFLINE} within {tor_s / 60:g} minutes: {state_of_tor}"
+                raise NodeOfflineError(
+                    f"the node did not come back into its network within {tor_s / 60:g} minutes: {state_of_tor}"
+                )
             continue
         well = well or now()
         if now() - well >= well_s:

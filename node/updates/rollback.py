@@ -8,14 +8,18 @@ import subprocess
 from dataclasses import replace
 from typing import Final, Protocol
 
+from consensus.errors import LucidError
 from consensus.ids import Millis
 from node.appliance.installed_versions import HISTORY_MAX, KEPT, Switch, Trial, Versions
 from node.appliance.release_info import NEVER
+from pipeline import durable
 
 WHY_MAX = 400
-OFFLINE: Final = "the node did not come back into its network"
-"""The prefix of a failure that may be caused by the connection instead of the version. It is stored in the state."""
 OFFLINE_TRIES: Final = 3
+
+
+class NodeOfflineError(LucidError):
+    """The node runs but does not reach its network, which may be the connection's fault and not the version's."""
 
 
 class CheckedNode(Protocol):
@@ -25,7 +29,7 @@ class CheckedNode(Protocol):
         """Restart the node with the current version."""
 
     def check_health(self, version: str) -> str:
-        """Wait for the result of the health check; return an empty string if it passed, else the reason."""
+        """Wait for the health check; return an empty string if it passed, else the reason. Raises NodeOfflineError."""
 
 
 def switch(versions: Versions, node: CheckedNode, wanted: str, number: int, now: Millis) -> bool:
@@ -45,7 +49,14 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
         if not left:
             _give_up(versions, node, trial, now)
             return
-        trouble = _try_version(versions, node, left[0])
+        if not trial.failed:
+            versions.offline.unlink(missing_ok=True)
+        try:
+            trouble = _try_version(versions, node, left[0])
+        except NodeOfflineError as error:
+            trouble = str(error)
+            if not trial.failed:
+                durable.replace(versions.offline, b"", 0o644)
         if trouble:
             failed = (*trial.failed, left[0])
             versions.store_state(
@@ -54,7 +65,7 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
             continue
         versions.point(versions.proven, left[0])
         tries = 1 + sum(trial.wanted in switch.failed for switch in state.history)
-        blamed = () if trial.why.startswith(OFFLINE) and tries < OFFLINE_TRIES else trial.failed
+        blamed = () if versions.offline.exists() and tries < OFFLINE_TRIES else trial.failed
         proven = (left[0], *(version for version in state.proven if version != left[0] and version not in blamed))
         done = Switch(now, trial.before, left[0], trial.failed, trial.why)
         number = trial.number if left[0] == trial.wanted else state.number

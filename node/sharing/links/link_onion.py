@@ -16,10 +16,11 @@ from node.net.nursery import bare_nursery
 from node.sharing.calls import LINK, LinkArguments
 from node.sharing.links.link import PORT
 from node.tor.external import ExternalTor
-from node.tor.interface import UNREACHABLE_ADVICE, OnionService, Tor, TorState
+from node.tor.interface import OnionService, Tor, TorState
 from node.tor.onion import onion_of
 
 WITHDRAW_S = 5.0
+UNREACHABLE = "The link does not work yet, because Tor cannot be reached. "
 RECOVERED = "Tor works again. A guest whose page does not reconnect should choose “New Tor circuit for this site”."
 
 
@@ -30,14 +31,9 @@ async def publish_link(
 
     `report` receives tor's progress and outages. If the daemon stops, the command's own tor takes over the address.
     """
-
-    def report_progress(message: str) -> None:
-        is_unreachable = UNREACHABLE_ADVICE in message
-        report(f"The link does not work yet, because Tor cannot be reached. {message}" if is_unreachable else message)
-
     with suppress(CommandError, OSError):
-        await publish_through(home, seed, port, report_progress, reachable)
-    own = await tor.connected(report_progress)
+        await publish_through(home, seed, port, report, reachable)
+    own = await tor.connected(report, UNREACHABLE)
 
     async def published() -> None:
         reachable()
@@ -67,9 +63,9 @@ async def _serve(
 async def _report_unreachable(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:
     """Report it once if the daemon's tor cannot connect to its network, since publishing then waits for ever."""
     status = tor.status()
-    while UNREACHABLE_ADVICE not in status.reason:
+    while not status.is_unreachable:
         status = await tor.changed(status)
-    await tell(f"tor: {status.progress} %, {status.reason}")
+    await tell(f"{UNREACHABLE}tor: {status.progress} %, {status.reason}")
 
 
 async def _report_outages(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:

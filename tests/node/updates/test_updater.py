@@ -26,7 +26,7 @@ from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import recording_lock
 from node.updates.preferences import UpdatePreferences, store_preferences
-from node.updates.rollback import OFFLINE, ProgramCheck, settle, switch
+from node.updates.rollback import NodeOfflineError, ProgramCheck, settle, switch
 from node.updates.status import update_status, updates
 from node.updates.updater import PATIENCE_MS, PAUSE_MS, NodeUpdater
 from tests.node.updates.publishers import Publishers
@@ -176,7 +176,13 @@ def test_release_that_fails_by_being_offline_is_tried_on_three_days(publishers, 
     assert node.run(NOW)
     publishers.release("1.1")
     cut_off = FakeNode(node.versions)
-    cut_off.check_health = lambda version: OFFLINE if version == "1.1" else ""
+
+    def check_health(version):
+        if version == "1.1":
+            raise NodeOfflineError("no network")
+        return ""
+
+    cut_off.check_health = check_health
     for half_day in range(2 * days):
         assert not replace(node, node=cut_off).run(NOW + half_day * PAUSE_MS // 2)
     assert cut_off.ran == ["1.1", "1.0"] * days
