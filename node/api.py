@@ -3,6 +3,7 @@
 from node.home.data_directory import Home
 from node.proofs.export import ExportRequest, ExportResult, export
 from node.proofs.verify import VerifyRequest, VerifyResult, verify
+from node.request_fields import naming_fields
 from node.sessions.recording.observer import RecordResult
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
@@ -12,6 +13,13 @@ from node.sharing.host.share import share
 from node.sharing.policies.policy_file import read_policy
 from node.wallet.new_home import create_home, unlock_home
 from pipeline.proofs.rights import Right
+
+create_home = naming_fields(create_home)
+unlock_home = naming_fields(unlock_home)
+record = naming_fields(record)
+share = naming_fields(share)
+export = naming_fields(export)
+verify = naming_fields(verify)
 
 __all__ = [
     "ExportRequest",

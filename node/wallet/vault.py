@@ -240,7 +240,7 @@ def open_vault(data: bytes, passphrase: bytes | None) -> Secrets:
     plain = vault.sealed
     if vault.kdf == ARGON2ID:
         if passphrase is None:
-            raise UnavailableError("the key vault is locked: give its passphrase in a file with --passphrase-file")
+            raise UnavailableError("the key vault is locked: give its passphrase with --passphrase-file FILE")
         try:
             plain = crypto_aead_xchacha20poly1305_ietf_decrypt(
                 vault.sealed, vault.associated(), vault.nonce, _key(vault, passphrase)

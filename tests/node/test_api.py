@@ -5,7 +5,7 @@ import trio
 
 from node import api
 from node.admin_log.unlocked import take_identity
-from node.exits import UsageError
+from node.exits import CommandError, UsageError
 
 pytestmark = pytest.mark.component
 
@@ -113,14 +113,43 @@ def test_keys_of_another_data_directory_are_refused(home, tmp_path, is_unlocked)
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({}, "add --playable"),
-        ({"recipients": ("ab" * 32,)}, "or --to"),
-        ({"playable": True, "recipients": ("ab" * 32,)}, "or --to"),
+        ({}, "add request.playable or remove request.playable_passphrase_file"),
+        ({"recipients": ("ab" * 32,)}, "or request.recipients"),
+        ({"playable": True, "recipients": ("ab" * 32,)}, "or request.recipients"),
     ],
 )
 def test_passphrase_that_would_not_open_the_bundle_is_refused(home, fields, message):
     with pytest.raises(UsageError, match=message):
         api.export(home, api.ExportRequest("abcd", "proof.tar", playable_passphrase_file="phrase", **fields))
+
+
+@pytest.mark.parametrize(
+    ("action", "given", "ending"),
+    [
+        (api.record, api.RecordRequest(monitor="1", window="a"), "remove request.monitor or request.window"),
+        (api.record, api.RecordRequest(input="a", fps=5, choose_again=True), "request.fps, request.choose_again"),
+        (api.record, api.RecordRequest(), "with request.display, or a file with request.input"),
+        (api.share, api.ShareRequest(no_sandbox=True), "add request.fresh, or leave request.no_sandbox out"),
+    ],
+)
+def test_errors_name_the_fields_of_the_request(home, monkeypatch, action, given, ending):
+    for name in ("DISPLAY", "WAYLAND_DISPLAY"):
+        monkeypatch.delenv(name, raising=False)
+    with pytest.raises(UsageError, match=f"{ending}$"):
+        trio.run(action, home, api.create_home(home, None), given)
+
+
+def test_errors_name_arguments_and_leave_file_names_alone(home):
+    secrets = api.create_home(home, "long enough")
+    with pytest.raises(CommandError, match="choose another with the argument home"):
+        api.create_home(home, None)
+    with pytest.raises(CommandError, match=r"with the argument passphrase$"):
+        api.unlock_home(home, None)
+    with pytest.raises(CommandError, match="notes --fps 5"):
+        trio.run(api.record, home, secrets, api.RecordRequest(input="notes --fps 5"))
+    with pytest.raises(CommandError) as refused:
+        trio.run(api.record, home, secrets, api.RecordRequest(fps=500))
+    assert (refused.value.error_id, refused.value.error_values) == ("invalid_field", {"field": "fps"})
 
 
 def test_passphrase_is_text_or_bytes_and_long_enough(home):
