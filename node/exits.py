@@ -64,6 +64,7 @@ class ErrorId(StrEnum):
     NETWORK_MISSING = auto()
     TRON_ADDRESS_INVALID = auto()
     ADDRESS_CHECKSUM = auto()
+    KYC_LINE_INVALID = auto()
     # Sessions
     SESSION_NOT_FOUND = auto()
     SESSION_DELETED = auto()

@@ -15,6 +15,7 @@ from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from itertools import dropwhile
 from typing import Any, Final
 
+from node.exits import ErrorId, IdentifiedError
 from node.ordinary_text import is_ordinary_line, normalise_text
 
 _MARKS: Final = re.compile("[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
@@ -27,6 +28,10 @@ SCREEN_MAX: Final = 8192
 NAME_CHARACTERS_MAX: Final = 40
 InvalidValueError = ArgumentTypeError
 """The parsers' error, for callers that have no command line."""
+
+
+class _IdentifiedValueError(IdentifiedError, ArgumentTypeError):
+    """An invalid value for which the web UI has its own wording."""
 
 
 def decode_text(data: bytes) -> str:
@@ -146,8 +151,9 @@ def duration(text: str) -> float:
         for number, unit in _parts(plain) or [(0, "")]:
             last = _SECONDS.get(unit, 0) if unit else _BELOW.get(last, 0)
             if not last:
-                raise ArgumentTypeError(
-                    f"{text!r} is not a duration: write 90s, 5 min, 1h30m, 1:30 (minutes and seconds) or 2 days"
+                raise _IdentifiedValueError(
+                    f"{text!r} is not a duration: write 90s, 5 min, 1h30m, 1:30 (minutes and seconds) or 2 days",
+                    ErrorId.DURATION_INVALID,
                 )
             seconds += number * last
     if not 0 < seconds < 1e9:
@@ -481,8 +487,9 @@ def account(text: str) -> str:
             f"{text!r} is not an account address: expected 0x and 40 hex digits; copy the whole address"
         )
     if has_bad_checksum(digits):
-        raise ArgumentTypeError(
-            f"{text!r} has an invalid checksum, so it probably contains a typo: copy the address again"
+        raise _IdentifiedValueError(
+            f"{text!r} has an invalid checksum, so it probably contains a typo: copy the address again",
+            ErrorId.ADDRESS_CHECKSUM,
         )
     return digits.lower()
 

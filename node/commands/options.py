@@ -6,6 +6,7 @@
 import argparse
 import re
 import shutil
+import sys
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -231,7 +232,9 @@ class CommandParser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Raise UsageError for an invalid command line, with a pointer to this command's help."""
-        raise UsageError(f"{message.removeprefix('argument ')} (see `{self.prog} --help`)")
+        handled = sys.exception()  # argparse passes on only the text of a value parser's error
+        cause = handled.__context__ if isinstance(handled, argparse.ArgumentError) else None
+        raise UsageError(f"{message.removeprefix('argument ')} (see `{self.prog} --help`)") from cause
 
     def synopsis(self) -> str:
         """Return the usage on one line, without the global options."""

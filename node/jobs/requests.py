@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from node.exits import UnavailableError, UsageError
+from node.exits import ErrorId, UnavailableError, UsageError
 from node.home.data_directory import display, is_wayland, notify_socket
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
 from node.ordinary_text import validate_text
@@ -62,7 +62,10 @@ def job_request(args: Mapping[str, object]) -> RecordRequest | ShareJob | Connec
     values["copy_link"] = bool(args.get("copy_link"))
     is_fresh = area == "fresh"
     if values["audit_files"] and not is_fresh:
-        raise UsageError("opened files can be recorded only on a fresh desktop: choose one, or turn that option off")
+        raise UsageError(
+            "opened files can be recorded only on a fresh desktop: choose one, or turn that option off",
+            ErrorId.FRESH_DESKTOP_REQUIRED,
+        )
     policy_file = values.pop("policy")
     values["admit"] = args.get("admit", "auto")
     allow = (Right.KEYBOARD, Right.MOUSE) if args.get("control") else ()
@@ -96,17 +99,23 @@ def _area(command: str, area: str, name: str) -> dict[str, str]:
         raise UnavailableError("this node was started without a display: stop it, and start it from your desktop")
     match area:
         case "screen" | "fresh" if name:  # ignoring the name would capture more than was meant
-            raise UsageError("a name is given, but not what it names: choose a monitor or a window, or remove the name")
+            raise UsageError(
+                "a name is given, but not what it names: choose a monitor or a window, or remove the name",
+                ErrorId.AREA_MISSING,
+            )
         case "screen":
             return {}
         case "fresh" if command == SHARE:
             return {}
         case "monitor" if not name:
-            raise UsageError("no monitor is named: enter its name, its number starting at 1, or `primary`")
+            raise UsageError(
+                "no monitor is named: enter its name, its number starting at 1, or `primary`",
+                ErrorId.MONITOR_NAME_MISSING,
+            )
         case "monitor":
             return {"monitor": name}
         case "window" if not name and not is_wayland():
-            raise UsageError("no window is named: enter a part of its title")
+            raise UsageError("no window is named: enter a part of its title", ErrorId.WINDOW_NAME_MISSING)
         case "window":
             return {"window": name or PICK_WINDOW}
         case _:

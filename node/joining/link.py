@@ -18,7 +18,7 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.net import loopback
 from node.network_spec.network_file import QR_PREFIX, Carrier
 from node.pasted_text import find_code, has_prefix
@@ -82,7 +82,10 @@ def read_link(text: str) -> JoinLink:
     """Parse the first link in a text, even if an email wrapped or quoted it. Raises UsageError."""
     letters = _letters(text)
     if letters is None:
-        raise UsageError(f"this is not an invitation to a network: copy all of it, starting with {PREFIX}")
+        raise UsageError(
+            f"this is not an invitation to a network: copy all of it, starting with {PREFIX}",
+            ErrorId.INVITATION_INVALID,
+        )
     data = _decode(letters)
     members = data[2 + NETWORK_BYTES :]
     step = _MEMBER_BYTES.get(data[1], 0)
@@ -101,14 +104,15 @@ def _decode(letters: str) -> bytes:
         if len(letters) < max(expected, 8):
             raise UsageError(
                 "the invitation is incomplete (characters are missing): copy all of it, "
-                "and put it in quotation marks if it is wrapped over several lines"
+                "and put it in quotation marks if it is wrapped over several lines",
+                ErrorId.INVITATION_INVALID,
             )
         data = b32decode(letters[:expected].upper() + "=" * (-expected % 8))
     except ValueError:
-        raise UsageError(_TYPO) from None
+        raise UsageError(_TYPO, ErrorId.INVITATION_INVALID) from None
     body = data[:-_CHECKSUM_BYTES]
     if len(body) < 2 or data[-_CHECKSUM_BYTES:] != _checksum(body):
-        raise UsageError(_TYPO)
+        raise UsageError(_TYPO, ErrorId.INVITATION_INVALID)
     return body
 
 

@@ -13,7 +13,7 @@ from typing import Annotated, ClassVar, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.pasted_text import decode_code
 
 PREFIX: Final = "lucid-visit:"
@@ -45,5 +45,6 @@ def read(text: str) -> Invitation:
     except MalformedError:
         raise UsageError(
             f"this is not a complete invitation: copy all of it, starting with {PREFIX}, "
-            "as `lucid-node share` prints it"
+            "as `lucid-node share` prints it",
+            ErrorId.INVITATION_INVALID,
         ) from None

@@ -48,6 +48,7 @@ from pycrdt import Doc, Map, MapEvent, TransactionEvent
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
+from node.exits import ErrorId, IdentifiedError
 from node.ordinary_text import validate_text
 from node.store.index_entry import KEY_ID_BYTES, Bookmark, ReleasedHold, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
@@ -92,6 +93,10 @@ class HoldRelease(NamedTuple):
     at: Millis
     actor: str
     reason: str
+
+
+class _DeletedSessionError(IdentifiedError, ValueError):
+    """An edit concerns a deleted session."""
 
 
 class Index:
@@ -402,7 +407,7 @@ class Index:
     def add_bookmark(self, session: SessionId, position: int, at: Millis, author: str, text: str) -> Body | None:
         """Bookmark a position in ms. Raises ValueError for a deleted session, too long a text or too many bookmarks."""
         if self._value("deletions", session.hex()) is not None:
-            raise ValueError("this session was deleted, so it cannot be bookmarked")
+            raise _DeletedSessionError("this session was deleted, so it cannot be bookmarked", ErrorId.SESSION_DELETED)
         if not 0 <= position < 1 << 53:
             raise ValueError("the position of a bookmark must be within the recording")
         if len(self._bookmarks(session)) >= BOOKMARKS_MAX:

@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.types import Message, Receive, Scope, Send
 
-from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, NotFoundError, UnavailableError, UsageError
 from node.web.auth import MissingScopeError, NotAuthenticatedError, RateLimitError
 from node.web.forms.refusals import Refusal, refusals_of
 from node.web.forms.state import REFUSED, RefusedForm, refused_form
@@ -71,7 +71,7 @@ async def render_error(request: Request, error: Exception) -> Response:
     status = status_of_error(error)
     headers = retry_headers(error)
     if request.url.path.startswith("/api/"):
-        return JSONResponse({"error": str(error)}, status, headers)
+        return JSONResponse(error.fields(), status, headers)
     if isinstance(error, NotAuthenticatedError):
         return see_other(_sign_in_page(request))
     refused = refused_form(request) or RefusedForm(request.url.path, _own_fields(request), refusals_of(error))
@@ -129,10 +129,9 @@ class _PageAgain(Response):
 async def _handle_invalid_arguments(request: Request, error: Exception) -> Response:
     """Report the invalid arguments of a request."""
     assert isinstance(error, RequestValidationError)
-    wrong = "; ".join(
-        f"{'.'.join(str(part) for part in problem['loc'][1:]) or 'body'}: {problem['msg']}"
-        for problem in error.errors()
-    )
+    problems = [(".".join(map(str, problem["loc"][1:])) or "body", problem["msg"]) for problem in error.errors()]
+    message = "; ".join(f"{name}: {problem}" for name, problem in problems)
+    wrong = UsageError(message, ErrorId.INVALID_FIELD, field=problems[0][0])
     return _report(request, 400, wrong, translatable("This address is not valid. Check the link that you followed."))
 
 
@@ -142,7 +141,7 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
     message = f"there is no route for {request.method} {request.url.path}: /openapi.json lists all routes"
     if error.status_code == 400:
         message = "the request body must be a JSON object in UTF-8"
-    return _report(request, error.status_code, message, translatable("There is no page at this address."))
+    return _report(request, error.status_code, UsageError(message), translatable("There is no page at this address."))
 
 
 async def _handle_disconnect(_request: Request, _error: Exception) -> Response:
@@ -152,12 +151,14 @@ async def _handle_disconnect(_request: Request, _error: Exception) -> Response:
 
 async def _handle_crash(request: Request, _error: Exception) -> Response:
     """Report an unexpected exception, which the server logs."""
-    error = UnavailableError("internal error: please report it with the details from the node's log")
+    error = UnavailableError(
+        "internal error: please report it with the details from the node's log", ErrorId.INTERNAL_ERROR
+    )
     text = translatable("This is a fault in Lucid. Please report it, with the details from the node's log.")
-    return _report(request, status_of_error(error), str(error), text)
+    return _report(request, status_of_error(error), error, text)
 
 
-def _report(request: Request, status: int, message: str, text: str) -> Response:
+def _report(request: Request, status: int, error: CommandError, text: str) -> Response:
     if request.url.path.startswith("/api/"):
-        return JSONResponse({"error": message}, status)
+        return JSONResponse(error.fields(), status)
     return error_page(request, status, refused_form(request) or RefusedForm("", {}, [Refusal(text)]))

@@ -168,7 +168,7 @@ class ChangeFeed:
             status = await self._ask(STATUS)
             self._note("node", "", _node_fields(status) | {"answers": True})
         except CommandError as error:
-            self._note("node", "", {"answers": False, "error": str(error)})
+            self._note("node", "", {"answers": False, **error.fields()})
             return
         for row in rows:
             self._note_session(row, is_news=True)

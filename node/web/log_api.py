@@ -78,5 +78,5 @@ async def log_export(
     try:
         export = await ask.run_in_thread(lambda home: export_log(home.admin_log, after))
     except CheckFailedError as error:
-        return JSONResponse({"error": str(error)}, 409)
+        return JSONResponse(error.fields(), 409)
     return _JsonLinesResponse(export.blocks, headers={"lucid-cursor": export.cursor})

@@ -15,7 +15,7 @@ from node.console import clock, shell_word
 from node.home.data_directory import is_desktop_session
 from node.home.peer_names import PeerNames
 from node.ordinary_text import fold_text
-from node.web.forms.refusals import refusal_of
+from node.web.forms.refusals import refusal_of, untranslated
 from node.web.forms.state import FormState, RefusedForm, refused_form
 from node.web.pages.i18n import Localizer, commands, iso, sentence, zone
 from node.web.settings.groups import label_of
@@ -34,7 +34,7 @@ TEMPLATES: Final = Environment(
 TEMPLATES.globals |= {"iso": iso, "zone": zone}
 TEMPLATES.globals["is_desktop_session"] = is_desktop_session
 TEMPLATES.globals["rights"] = {right.value: right for right in Right}
-TEMPLATES.globals |= {"clock": clock, "setting_label": label_of, "refusal_of": refusal_of}
+TEMPLATES.globals |= {"clock": clock, "setting_label": label_of, "refusal_of": refusal_of, "untranslated": untranslated}
 TEMPLATES.filters |= {"commands": commands, "sentence": sentence, "shell_word": shell_word}
 TEMPLATES.filters["pairs"] = lambda names: [(name, name) for name in names]
 TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_error=False).svg_inline(

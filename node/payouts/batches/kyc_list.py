@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from unicodedata import normalize
 
 from consensus.ids import Address
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.tron.addresses import format_address, parse
 from node.value_parsers import decode_text, line
 
@@ -139,7 +139,7 @@ def _table(text: str, name: str) -> tuple[list[str], list[_Row]]:
             try:
                 rows.append(_row(number, cells, headings))
             except UsageError as error:
-                raise UsageError(f"line {number} of {name}: {error}") from error
+                raise UsageError(f"line {number} of {name}: {error}", ErrorId.KYC_LINE_INVALID, line=number) from error
     return headings, rows
 
 

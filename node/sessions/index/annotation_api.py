@@ -13,7 +13,7 @@ from consensus.ids import Millis, SessionId
 from consensus.records import unpack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import ErrorId, UnavailableError, UsageError
 from node.sessions import calls
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
@@ -142,7 +142,8 @@ class AnnotationApi:
         is_deleted = entry.deletion is not None or self._store.peek(DELETIONS, (entry.session,)) is not None
         if body is not None and is_deleted and not entry.legal_hold:
             raise UsageError(
-                f"session {entry.session.hex()[:12]} was deleted, so it takes no label, note or hold: name another one"
+                f"session {entry.session.hex()[:12]} was deleted, so it takes no label, note or hold: name another one",
+                ErrorId.SESSION_DELETED,
             )
         return body
 

@@ -152,8 +152,8 @@ class OwnerView:
         )
         notices, label = self._offer.describe() if self._offer else ((), "")
         question = self._question()
-        is_contested = any(guest.is_contested and not guest.ending for guest in shared.guest_list)
-        notices += (REUSED,) * bool(is_contested and not (question and question.text.endswith(REUSED)))
+        contested = {guest.node for guest in shared.guest_list if guest.is_contested and not guest.ending}
+        notices += (REUSED,) * bool(contested and not (question and question.key in contested))
         notices += (NO_MARKERS,) * bool(self._area and shared.pointers and not self._desktop.has_markers)
         return DesktopView(guests, question, note, stays=self._stays, notices=notices, copy_label=label)
 

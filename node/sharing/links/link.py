@@ -11,7 +11,7 @@ from base64 import b32decode, b32encode
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.pasted_text import clean
 from node.tor.onion import BadOnionError, Onion, parse_onion
 
@@ -74,11 +74,16 @@ def is_link(text: str) -> bool:
 def read_link(text: str) -> Link | DeviceLink:
     """Find the link in a text. Raises UsageError."""
     if (match := _LINK.search(clean(text))) is None:
-        raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
+        raise UsageError(
+            "this is not a complete link: copy all of it, including the 52 characters after #",
+            ErrorId.INVITATION_INVALID,
+        )
     try:
         onion = parse_onion(match[1])
     except BadOnionError:
-        raise UsageError("the link's onion address contains a typo: copy the link again") from None
+        raise UsageError(
+            "the link's onion address contains a typo: copy the link again", ErrorId.INVITATION_INVALID
+        ) from None
     fragment = b32decode(match[3].upper() + "====")
     if match[2]:
         return DeviceLink(f"{onion}.onion", fragment)

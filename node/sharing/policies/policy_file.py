@@ -1,10 +1,10 @@
 """Parses a policy file, and reports every error and warning with its line number."""
 
 import re
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from consensus.ids import NodeId
@@ -38,6 +38,27 @@ _OPEN_WHEN_EMPTY: Final = {
 }
 
 
+class PolicyFault(NamedTuple):
+    """One mistake in a policy file."""
+
+    where: str
+    """The prefix that names its line, if that is known."""
+    setting: str
+    """The setting whose value is wrong, or empty."""
+    error: Exception
+
+    def __str__(self) -> str:
+        return f"{self.setting}: {self.error}" if self.setting else str(self.error)
+
+
+class InvalidPolicyError(UsageError):
+    """A policy file has mistakes."""
+
+    def __init__(self, name: str, faults: Sequence[PolicyFault]) -> None:
+        super().__init__(f"{name}: " + "; ".join(f"{fault.where}{fault}" for fault in faults))
+        self.faults = faults
+
+
 def _ignore(_warning: str) -> None:
     """Discard a warning about a policy file, for callers that do not report them."""
 
@@ -55,25 +76,22 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     except (ValueError, InvalidValueError) as error:
         raise UsageError(f"{name}: {error}") from error
     values = dict[str, Any]()
-    wrong = list[str]()
+    wrong = list[PolicyFault]()
     for heading, of in table.items():
         section = _plain(heading)
         if section not in _SECTIONS or not isinstance(of, dict):
             where, _ = _line(text, heading)
-            wrong.append(
-                f"{where}{heading} is not a section; the sections are "
-                f"{', '.join(f'[{section}]' for section in _SECTIONS)}"
-            )
+            known = ", ".join(f"[{section}]" for section in _SECTIONS)
+            wrong.append(PolicyFault(where, "", UsageError(f"{heading} is not a section; the sections are {known}")))
             continue
         for word, value in of.items():
             where, row = _line(text, word, heading)
             setting = _SECTIONS[section].get(_plain(word))
             if setting is None:
-                wrong.append(
-                    f"{where}{word} is not a setting of [{section}], which has {', '.join(_SECTIONS[section])}"
-                )
+                message = f"{word} is not a setting of [{section}], which has {', '.join(_SECTIONS[section])}"
+                wrong.append(PolicyFault(where, "", UsageError(message)))
             elif setting[0] in values:
-                wrong.append(f"{where}{word} is set twice: remove one of the two")
+                wrong.append(PolicyFault(where, "", UsageError(f"{word} is set twice: remove one of the two")))
             else:
                 warnings = list[str]()
                 try:
@@ -81,14 +99,14 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
                         setting[0], value, setting[1](_strip_brackets(value, row), warnings.append)
                     )
                 except (InvalidValueError, PolicyValueError) as error:
-                    wrong.append(f"{where}{word}: {error}")
+                    wrong.append(PolicyFault(where, word, error))
                 if setting[0] in {"covered", "no_files"} and re.match(r"[^\"'“„”#]*#\S", row):
                     warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
                 for warning in warnings:
                     warn(f"{where}{word}: {warning}")
     policy = replace(UNRESTRICTED, **values)
     if wrong := wrong or [*_contradictions(policy, values, text)]:
-        raise UsageError(f"{name}: " + "; ".join(wrong))
+        raise InvalidPolicyError(name, wrong)
     if "clock" in values and "hours" not in values:
         warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may connect at all times")
     if len(pack(policy)) > BYTES_MAX:
@@ -135,12 +153,13 @@ def parsed_entries(policy: Policy) -> dict[str, list[str]]:
     return {setting: values for setting, values in values.items() if values}
 
 
-def _contradictions(policy: Policy, given: Container[str], text: str) -> Iterator[str]:
+def _contradictions(policy: Policy, given: Container[str], text: str) -> Iterator[PolicyFault]:
     if beyond := [right for right in policy.begin if right not in policy.rights]:
-        yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
+        where, _ = _line(text, "begin", "rights")
+        yield PolicyFault(where, "begin", UsageError(f"{', '.join(beyond)} is not among the rights that `may` names"))
     if "ends" in given and "applications" not in given:
         where, _ = _line(text, "others", "screen")
-        yield f"{where}others: this requires `applications`: name the applications to show"
+        yield PolicyFault(where, "others", UsageError("this requires `applications`: name the applications to show"))
 
 
 def _strip_brackets(value: object, row: str) -> object:

@@ -1,7 +1,7 @@
 """The reason why a request was refused, as a page says it: in the reader's language, and about one field.
 
-Errors come from the daemon and from code that the commands share, as English text. `WORDINGS` lists those that a person
-can cause by filling in a form. Any other is shown in English after a general sentence.
+Errors come from the daemon and from code that the commands share. `WORDINGS` has the identifiers of those that a
+person can cause by filling in a form. Any other is shown in English after a general sentence.
 """
 
 import re
@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.exits import CommandError, UsageError
+from node.exits import CommandError, ErrorId, IdentifiedError, UsageError
 from node.web.forms.wordings import WORDINGS
 from node.web.pages.i18n import translatable
 
@@ -25,7 +25,7 @@ class Refusal:
     text: str
     fields: tuple[str, ...] = ()
     """The names that its field has in the forms in which it can occur."""
-    values: Mapping[str, str] = field(default_factory=dict)
+    values: Mapping[str, str | int] = field(default_factory=dict)
     detail: str = ""
     """The original message, if `text` is only a general sentence."""
 
@@ -48,9 +48,9 @@ def field_error(name: str, text: str, **values: str) -> FieldError:
     return FieldError(text.format(**values), Refusal(text, (name,), values))
 
 
-def invalid_field(name: str, message: str) -> FieldError:
-    """Return the error for a field that code outside the web UI has refused with this message."""
-    return FieldError(message, refusal_of(message, (name,)))
+def invalid_field(name: str, error: Exception) -> FieldError:
+    """Return the error for a field that code outside the web UI has refused with this error."""
+    return FieldError(str(error), refusal_of(error, (name,)))
 
 
 @contextmanager
@@ -61,18 +61,25 @@ def about_field(name: str) -> Iterator[None]:
     except FieldError:
         raise
     except UsageError as error:
-        raise invalid_field(name, str(error)) from error
+        raise invalid_field(name, error) from error
 
 
-def refusal_of(message: str, fields: tuple[str, ...] = ()) -> Refusal:
-    """Return the page's wording of a message. `fields` are given if the caller knows which one it concerns."""
-    for pattern, usual_fields, text in WORDINGS:
-        if match := re.search(pattern, message):
-            return Refusal(text, fields or tuple(usual_fields.split()), match.groupdict())
+def refusal_of(error: Exception, fields: tuple[str, ...] = ()) -> Refusal:
+    """Return the page's wording of an error. `fields` are given if the caller knows which one it concerns."""
+    if isinstance(error, IdentifiedError) and (wording := WORDINGS.get(error.error_id or "")):
+        usual_fields, text = wording
+        # Only the message says which disk is full, and what was left unfinished.
+        detail = str(error) if error.error_id == ErrorId.DISK_FULL else ""
+        return Refusal(text, fields or tuple(usual_fields.split()), error.error_values, detail)
+    return untranslated(str(error), fields)
+
+
+def untranslated(message: str, fields: tuple[str, ...] = ()) -> Refusal:
+    """Return a general sentence with an English message as its detail."""
     general = translatable("This value is not accepted.") if fields else translatable("That did not work.")
     return Refusal(general, fields, detail=message)
 
 
 def refusals_of(error: CommandError) -> tuple[Refusal, ...]:
     """Return the reasons that an error stands for."""
-    return error.refusals if isinstance(error, FieldError) else (refusal_of(str(error)),)
+    return error.refusals if isinstance(error, FieldError) else (refusal_of(error),)

@@ -1,166 +1,99 @@
-"""The errors that people can cause in a form: a pattern of the message, the names of its field, and the page's text.
+"""The errors that people can cause in a form: the names that the error's field has, and the page's text.
 
-The first pattern that occurs in a message applies, and its named groups fill the text's placeholders.
+The error's values fill the text's placeholders.
 """
 
+from collections.abc import Mapping
 from typing import Final
 
+from node.exits import ErrorId
 from node.web.pages.i18n import translatable as _
 
-WORDINGS: Final = (
-    (
-        r"the administrative log cannot be written",
+WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
+    ErrorId.LOG_UNWRITABLE: (
         "",
         _("Nothing was done, because the administrative log cannot be written. Free some disk space."),
     ),
     # Signing in
-    (
-        r"wrong name, passphrase or TOTP code",
-        "",
-        _("The name, passphrase or code is wrong. Each code works only once."),
-    ),
-    (
-        r"this TOTP code is wrong",
-        "code",
-        _("This code is wrong or was already used. Enter the next code that your app shows."),
-    ),
-    (
-        r"the code from the new entry",
+    ErrorId.SIGN_IN_WRONG: ("", _("The name, passphrase or code is wrong. Each code works only once.")),
+    ErrorId.TOTP_WRONG: ("code", _("This code is wrong or was already used. Enter the next code that your app shows.")),
+    ErrorId.TOTP_SETUP_WRONG: (
         "new_code code",
         _("This code is wrong. Check the clock of your phone, and enter the code that the app shows now."),
     ),
-    (
-        r"requires a TOTP code, and therefore an account",
-        "",
-        _("This needs an account with an authenticator app. Create one under Settings."),
-    ),
-    (r"too many requests: retry in (?P<seconds>\d+) s", "", _("Too many attempts. Try again in {seconds} seconds.")),
-    (r"this requires the scope", "", _("Your account is not allowed to do this. Ask an operator.")),
-    (
-        r"this form came from another site",
-        "",
-        _("This form is out of date, so nothing was changed. Reload the page and try again."),
-    ),
-    (
-        r"this link was already used or is over 15 minutes old",
+    ErrorId.ACCOUNT_REQUIRED: ("", _("This needs an account with an authenticator app. Create one under Settings.")),
+    ErrorId.RATE_LIMITED: ("", _("Too many attempts. Try again in {seconds} seconds.")),
+    ErrorId.SCOPE_MISSING: ("", _("Your account is not allowed to do this. Ask an operator.")),
+    ErrorId.FORM_OUTDATED: ("", _("This form is out of date, so nothing was changed. Reload the page and try again.")),
+    ErrorId.SIGN_IN_LINK_EXPIRED: (
         "",
         _("This sign-in link was already used or has expired. Open Lucid again, or ask for a new link."),
     ),
-    (
-        r"this link is over a week old or was revoked",
-        "",
-        _("This link has expired or was revoked. Ask its sender for a new one."),
-    ),
+    ErrorId.WATCH_LINK_EXPIRED: ("", _("This link has expired or was revoked. Ask its sender for a new one.")),
     # Passphrases and names
-    (r"the two passphrases differ", "again", _("The two passphrases differ.")),
-    (r"the passphrase is too short: use (?P<count>\d+)", "passphrase", _("Use at least {count} characters.")),
-    (
-        r"this passphrase unlocks your own key vault",
+    ErrorId.PASSPHRASES_DIFFER: ("again", _("The two passphrases differ.")),
+    ErrorId.PASSPHRASE_TOO_SHORT: ("passphrase", _("Use at least {count} characters.")),
+    ErrorId.PASSPHRASE_REUSED: (
         "passphrase",
         _("This is the passphrase of your own keys. Choose another one to pass on."),
     ),
-    (r"the current passphrase is wrong", "current", _("This passphrase is wrong.")),
-    (r"passphrase (is wrong|does not open)|is wrong for ", "vault passphrase", _("This passphrase is wrong.")),
-    (
-        r"is not a key (vault or key export|backup|export)|too large for a key export",
-        "export",
-        _("This file is not a key backup. Choose the file that you downloaded."),
-    ),
-    (
-        r"this file holds other keys",
+    ErrorId.CURRENT_PASSPHRASE_WRONG: ("current", _("This passphrase is wrong.")),
+    ErrorId.PASSPHRASE_WRONG: ("vault passphrase", _("This passphrase is wrong.")),
+    ErrorId.KEY_EXPORT_INVALID: ("export", _("This file is not a key backup. Choose the file that you downloaded.")),
+    ErrorId.KEY_EXPORT_MISMATCH: (
         "export",
         _("This file holds other keys. Download the backup again, and choose the new file."),
     ),
-    (
-        r"is not a valid name: use 1 to 32",
+    ErrorId.NAME_INVALID: (
         "name",
         _("Use up to 32 characters: the letters a to z, digits, dots, hyphens and underscores."),
     ),
-    (
-        r"(account|token|policy) .* already exists|a device is already called",
-        "new_name name",
-        _("This name is taken. Choose another one."),
-    ),
+    ErrorId.NAME_TAKEN: ("new_name name", _("This name is taken. Choose another one.")),
     # Text
-    (r"the text must have at most (?P<count>\d+)", "text reason label", _("Use at most {count} characters.")),
-    (r"the text must have 1 to (?P<count>\d+)", "text reason", _("Enter a text of up to {count} characters.")),
-    (r"the text must not contain control", "text reason label", _("Remove the control characters from this text.")),
-    (r"reason must be one line of at most (?P<count>\d+)", "reason", _("Use one line of at most {count} characters.")),
-    (
-        r"name must be one line of at most (?P<count>\d+)",
-        "new_name name",
-        _("Use one line of at most {count} characters."),
-    ),
-    (r"a search can have at most (?P<count>\d+)", "q", _("Use at most {count} characters.")),
-    (r"the range of dates ends before it starts", "to", _("The end is before the start.")),
+    ErrorId.TEXT_TOO_LONG: ("text reason label q", _("Use at most {count} characters.")),
+    ErrorId.TEXT_EMPTY: ("text reason", _("Enter a text of up to {count} characters.")),
+    ErrorId.TEXT_HAS_CONTROLS: ("text reason label", _("Remove the control characters from this text.")),
+    ErrorId.REASON_NOT_ONE_LINE: ("reason", _("Use one line of at most {count} characters.")),
+    ErrorId.NAME_NOT_ONE_LINE: ("new_name name", _("Use one line of at most {count} characters.")),
+    ErrorId.DATES_REVERSED: ("to", _("The end is before the start.")),
     # Sessions
-    (
-        r"neither a file nor a session ID|no session ID starts with|nothing was recorded in|no such session",
+    ErrorId.SESSION_NOT_FOUND: (
         "",
         _("There is no such session. Check the link, or look for the session in the library."),
     ),
-    (r"this session was deleted", "", _("This session was deleted. Only its signed records remain.")),
-    (
-        r"is on legal hold.* cannot be deleted",
-        "",
-        _("A session that is on legal hold cannot be deleted. Release the hold first."),
-    ),
-    (
-        r"is being recorded: stop its recorder",
-        "",
-        _("A session that is being recorded cannot be deleted. Stop it first."),
-    ),
-    (r"session \w+ is not closed", "", _("This is possible after the session has ended.")),
-    (
-        r"no chunk of this session is sealed yet",
-        "",
-        _("The video appears when the recording ends, or after five minutes."),
-    ),
-    (r"contains raw data, not video", "", _("This session holds data, not video.")),
+    ErrorId.SESSION_DELETED: ("", _("This session was deleted. Only its signed records remain.")),
+    ErrorId.SESSION_ON_HOLD: ("", _("A session that is on legal hold cannot be deleted. Release the hold first.")),
+    ErrorId.SESSION_RECORDING: ("", _("A session that is being recorded cannot be deleted. Stop it first.")),
+    ErrorId.SESSION_NOT_CLOSED: ("", _("This is possible after the session has ended.")),
+    ErrorId.SESSION_NOT_SEALED: ("", _("The video appears when the recording ends, or after five minutes.")),
+    ErrorId.SESSION_NOT_VIDEO: ("", _("This session holds data, not video.")),
     # Recording, sharing and connecting
-    (r"no monitor is named", "area_name", _("Enter the number of the monitor.")),
-    (r"no window is named", "area_name", _("Enter a part of the window's title.")),
-    (r"a name is given, but not what it names", "area_name", _("Choose a monitor or a window, or empty this field.")),
-    (r"opened files can be recorded only on a fresh desktop", "audit_files", _("This works only on a fresh desktop.")),
-    (r"a recording that was started here is still running", "", _("A recording is already running. Stop it first.")),
-    (
-        r"a guest can use your keyboard or mouse",
+    ErrorId.MONITOR_NAME_MISSING: ("area_name", _("Enter the number of the monitor.")),
+    ErrorId.WINDOW_NAME_MISSING: ("area_name", _("Enter a part of the window's title.")),
+    ErrorId.AREA_MISSING: ("area_name", _("Choose a monitor or a window, or empty this field.")),
+    ErrorId.FRESH_DESKTOP_REQUIRED: ("audit_files", _("This works only on a fresh desktop.")),
+    ErrorId.ALREADY_RECORDING: ("", _("A recording is already running. Stop it first.")),
+    ErrorId.GUEST_HAS_CONTROL: (
         "",
         _("A guest can use your keyboard or mouse, and could have sent this form. Revoke these permissions first."),
     ),
-    (
-        r"not a complete (link|invitation)|contains a typo|not an invitation to a network|the invitation is incomplete",
-        "invitation",
-        _("This is not a complete link or invitation. Copy all of it again."),
-    ),
-    (r"no network was given", "invitation", _("Paste an invitation, or choose a network file.")),
-    (r"is not a duration", "lasts longest", _("Enter a duration such as 90m, 12h or 30d.")),
-    (r"is not a TRON address", "to", _("This is not a TRON address. Copy it again.")),
+    ErrorId.INVITATION_INVALID: ("invitation", _("This is not a complete link or invitation. Copy all of it again.")),
+    ErrorId.NETWORK_MISSING: ("invitation", _("Paste an invitation, or choose a network file.")),
+    ErrorId.DURATION_INVALID: ("lasts longest", _("Enter a duration such as 90m, 12h or 30d.")),
+    # Payouts
+    ErrorId.TRON_ADDRESS_INVALID: ("to", _("This is not a TRON address. Copy it again.")),
+    ErrorId.ADDRESS_CHECKSUM: ("to", _("This address contains a typo: its checksum is wrong. Copy it again.")),
     # Settings and backups
-    (
-        r"was changed meanwhile, so nothing was saved",
+    ErrorId.SETTINGS_CHANGED: (
         "",
         _("The settings were changed meanwhile, so nothing was saved. Check the values and try again."),
     ),
-    (
-        r"is inside the data directory",
-        "to",
-        _("This place is inside Lucid's own folder. Choose another disk."),
-    ),
-    (
-        r"there is no directory|is on a disk that is not mounted",
-        "to",
-        _("This folder was not found. Connect its disk, or check the path."),
-    ),
-    (
-        r"cannot create .*(permission denied|read-only)",
-        "to",
-        _("Lucid may not write to this folder. Choose another one."),
-    ),
-    (
-        r"no backup with a key vault was found",
+    ErrorId.INSIDE_DATA_DIRECTORY: ("to", _("This place is inside Lucid's own folder. Choose another disk.")),
+    ErrorId.DIRECTORY_MISSING: ("to", _("This folder was not found. Connect its disk, or check the path.")),
+    ErrorId.DIRECTORY_UNWRITABLE: ("to", _("Lucid may not write to this folder. Choose another one.")),
+    ErrorId.BACKUP_NOT_FOUND: (
         "to",
         _("There is no backup in this place. Connect its disk, or choose another folder."),
     ),
-    (r"no space left on the disk", "", _("The disk is full. Free some space, and try again.")),
-)
+    ErrorId.DISK_FULL: ("", _("The disk is full. Free some space, and try again.")),
+}

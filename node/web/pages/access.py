@@ -170,11 +170,11 @@ def _handout(device: AccessDevice, link: DeviceLink) -> dict[str, object]:
 
 async def _page(request: Request, ask: DaemonClient, **shown: object) -> Response:
     """Render the page even if the state cannot be read, because a new password is shown only once."""
-    values: dict[str, object] = {"overview": None, "problem": "", "has_guests": False}
+    values: dict[str, object] = {"overview": None, "problem": None, "has_guests": False}
     try:
         values["overview"] = await ask.run_in_thread(access_overview)
         values["has_guests"] = any(desk.get("guests") for desk in (await ask(DESKS))["desks"])
     except CommandError as problem:
-        values["problem"] = str(problem)
+        values["problem"] = problem
     values |= {"policies": await ask.run_in_thread(policy_names), "home": shell_word(ask.home.path)}
     return page(request, "access.html", values | shown)

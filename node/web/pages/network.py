@@ -7,7 +7,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.control.client import ask
-from node.exits import CommandError, UsageError
+from node.exits import CommandError, ErrorId, UsageError
 from node.health.calls import STATUS, DaemonStatus
 from node.home.data_directory import Home
 from node.joining.link import pasted_network
@@ -83,7 +83,7 @@ async def join_from_form(request: Request, ask: DaemonClientDep, who: Authentica
     link = sent["invitation"].strip()
     data = pasted_network(link) if link else sent["network"].encode("latin-1")
     if not data:
-        raise UsageError("no network was given: paste an invitation or choose a network file")
+        raise UsageError("no network was given: paste an invitation or choose a network file", ErrorId.NETWORK_MISSING)
     if who.csrf and who.name:
         await check_totp(request, who, sent)
     with about_field("invitation" if link else "network"):

@@ -1,7 +1,6 @@
 """The policies page: creates policy files for `share --policy` in HOME/policies, and lists each one's sessions."""
 
 import json
-import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, TypedDict
@@ -20,7 +19,7 @@ from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import newest
 from node.sharing.files.filenames import clean
 from node.sharing.policies.policy import describe_policy
-from node.sharing.policies.policy_file import parse_policy, read_policy
+from node.sharing.policies.policy_file import InvalidPolicyError, parse_policy, read_policy
 from node.store.reading import Reader, has_store
 from node.value_parsers import line
 from node.web.accounts import Scope
@@ -147,11 +146,10 @@ def save_policy(home: Home, sent: Mapping[str, str]) -> None:
     path = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
     data = _form_to_toml(sent).encode()
     try:
-        parse_policy(data, "")
-    except UsageError as error:
-        faults = re.findall(r"line \d+: (\w+): (.*?)(?=\W*line \d+: |$)", str(error), re.DOTALL)
-        refusals = [refusal_of(message, (name,)) for name, message in faults] or [refusal_of(str(error))]
-        raise FieldError(re.sub(r"^: |line \d+: ", "", str(error)), *refusals) from error
+        parse_policy(data, path.name)
+    except InvalidPolicyError as error:
+        refusals = [refusal_of(fault.error, (fault.setting,)) for fault in error.faults]
+        raise FieldError("; ".join(map(str, error.faults)), *refusals) from error
     try:
         home.policies.mkdir(mode=0o700, exist_ok=True)
         durable.create(path, data, 0o600)

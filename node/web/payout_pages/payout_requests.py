@@ -58,6 +58,6 @@ async def set_fee_share(ask: DaemonClientDep, sent: Form) -> Response:
     try:
         percent = integer(sent["percent"], 1, 100, "a percentage", "%")
     except ArgumentTypeError as error:
-        raise invalid_field("percent", str(error)) from error
+        raise invalid_field("percent", error) from error
     await ask(SET_FEE_SHARE, SetFeeShareArguments(percent=percent, wait=False))
     return see_other(PATH)

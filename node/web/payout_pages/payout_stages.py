@@ -77,7 +77,7 @@ def _read_change(sent: Form) -> StageArguments:
         try:
             asked |= {name: parse(sent[name])} if sent[name].strip() else {}
         except ArgumentTypeError as error:
-            raise invalid_field(name, str(error)) from error
+            raise invalid_field(name, error) from error
     if signers := [sent[name].strip() for name in _SIGNERS if sent[name].strip()]:
         if len(signers) < len(_SIGNERS):
             raise field_error("signer_1", translatable("Name all three signers, or none to keep the current ones."))

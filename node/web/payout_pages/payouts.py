@@ -137,7 +137,7 @@ def _read(reader: Callable[[str], _Amount], name: str, text: str) -> _Amount:
     try:
         return reader(text)
     except ArgumentTypeError as error:
-        raise invalid_field(name, str(error)) from error
+        raise invalid_field(name, error) from error
 
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY), logs("prepare batch"), _ON_PAGE])

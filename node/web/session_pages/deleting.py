@@ -37,7 +37,7 @@ async def show_deletion_plan(request: Request, ask: DaemonClientDep, chosen: Cho
         plans = (await ask(DELETION_PLAN, DeletionPlanArguments(sessions=chosen.ids)))["sessions"]
         size = sum(plan["size"] for plan in plans)
     except CommandError as error:
-        obstacle = refusal_of(str(error))
+        obstacle = refusal_of(error)
     remains = await ask.run_in_thread(_find_remains, chosen.ids)
     return page(
         request, "delete.html", chosen=chosen, size=size, obstacle=obstacle, remains=remains, back=own_page(back, "")

@@ -105,7 +105,7 @@ async def show_session(
             values |= await player_values(request, ask, name, events, first, t)
             add_log_details(request, session=name)
         except CommandError as error:
-            values["unplayable"] = refusal_of(str(error))
+            values["unplayable"] = refusal_of(error)
     return page(request, "session.html", values)
 
 

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.backup.options import effective_config
-from node.exits import UsageError, reason
+from node.exits import ErrorId, UsageError, reason
 from node.home.data_directory import Home
 from node.home.settings import AUTO, SECTIONS, SETTINGS
 from node.home.settings_file import SettingsEdit, parse_setting
 from node.network_spec.membership import joined_network
-from node.web.forms.refusals import FieldError, Refusal, refusal_of
+from node.web.forms.refusals import FieldError, Refusal, refusal_of, untranslated
 from node.web.pages.i18n import translatable
 from node.web.settings.groups import HINTS, group_of
 
@@ -61,7 +61,7 @@ def read_setting(key: str, text: str, field: str = "") -> Any:
         elif key in HINTS:
             refusal = Refusal(translatable("This value is not accepted. Write it as explained here."), fields)
         else:
-            refusal = refusal_of(f"this must be {spec.accepted}", fields)
+            refusal = untranslated(f"this must be {spec.accepted}", fields)
         raise FieldError(f"{spec.path} must be {spec.accepted}", refusal) from None
 
 
@@ -86,7 +86,11 @@ def prepare_edit(home: Home, changes: Mapping[str, object], version: str) -> Set
     """Validate changes that come from a browser. Raises UsageError or UnavailableError."""
     for key, value in changes.items():
         if (refusal := _refusal(home, key, value)) is not None:
-            raise FieldError(f"{SETTINGS[key].path} {refusal}", refusal_of(f"this {refusal}", (key, "to")))
+            raise FieldError(f"{SETTINGS[key].path} {refusal}", untranslated(f"this {refusal}", (key, "to")))
+        if key in {"alerts_file", "backup_to", "store_chunks_to"} and _is_inside(home, str(value)):
+            message = f"{SETTINGS[key].path} is inside the data directory: choose another location"
+            error = UsageError(message, ErrorId.INSIDE_DATA_DIRECTORY)
+            raise FieldError(message, refusal_of(error, (key, "to"))) from error
     return SettingsEdit.prepare(home, changes, version)
 
 
@@ -99,10 +103,6 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return "would put the web UI out of this browser's reach: if you want that, edit config.toml"
         case "alerts_file" if value and Path(value).resolve().suffix not in _ALERT_SUFFIXES:
             return f"must end in {' or '.join(_ALERT_SUFFIXES)}, so that alerts cannot damage another kind of file"
-        case "alerts_file" if _is_inside(home, value):
-            return "is inside the data directory, where alerts could damage the node's own files: choose another path"
-        case "backup_to" | "store_chunks_to" if _is_inside(home, value):
-            return "is inside the data directory, and would be lost with it: choose another disk"
         case "tron_nodes" if ",key-file=" in value:
             return "cannot name a key-file here, because that file is sent to the node: use key=KEY or edit config.toml"
         case "wallet_pkcs11" if value:

@@ -10,7 +10,7 @@ from fastapi.responses import Response
 
 from consensus.ids import Network
 from node.control.client import ask as ask_daemon
-from node.exits import CommandError, UsageError
+from node.exits import CommandError, ErrorId, UsageError
 from node.health.calls import STATUS
 from node.health.check_system import default_offer_gb
 from node.health.finality import describe_finality
@@ -122,7 +122,9 @@ def _move_request(home: Home, sent: Mapping[str, str]) -> tuple[MoveRequest, str
     if sent["to"] != "standalone":
         data = pasted_network(link) if link else sent["source"].encode() or sent["network"].encode("latin-1")
         if not data:
-            raise UsageError("no network was given: paste an invitation or choose a network file")
+            raise UsageError(
+                "no network was given: paste an invitation or choose a network file", ErrorId.NETWORK_MISSING
+            )
         network = network_from(data, "this", home, lambda _progress: None)
         source = decode_message(data) if network.members else network.text
     return MoveRequest(network, force=bool(sent["force"]), leave_missing=bool(sent["leave_missing"])), source

@@ -1,6 +1,5 @@
 """Refused forms and error pages, and the way back to a page after signing in."""
 
-import ast
 import re
 from html import unescape
 from pathlib import Path
@@ -8,35 +7,13 @@ from pathlib import Path
 import pytest
 
 from node.home.data_directory import Home
-from node.web.forms.wordings import WORDINGS
 from node.web.middleware import BODY_BYTES_MAX
-from node.web.rendering import HERE
 from tests.node.web.test_accounts import new_code
 from tests.node.web.test_app import served, signed_in
 from tests.node.web.test_settings_pages import PHRASE, Operator, ann
 
 __all__ = ["ann"]
 GERMAN = {"accept-language": "de", "accept": "text/html"}
-ASSEMBLED = ("the text must have", "cannot create")
-"""The beginnings of the patterns for messages that are put together from several strings."""
-
-
-def _template(node: ast.AST) -> str:
-    if isinstance(node, ast.JoinedStr):
-        return "".join(part.value if isinstance(part, ast.Constant) else "1" for part in node.values)
-    return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else ""
-
-
-@pytest.mark.component
-def test_every_pattern_matches_a_message_in_the_source() -> None:
-    files = [file for file in HERE.parent.rglob("*.py") if file.name != "wordings.py"]
-    texts = "\n".join(
-        filter(None, (_template(node) for file in files for node in ast.walk(ast.parse(file.read_text()))))
-    )
-    stale = [
-        pattern for pattern, _, _ in WORDINGS if not pattern.startswith(ASSEMBLED) and not re.search(pattern, texts)
-    ]
-    assert stale == []
 
 
 @pytest.mark.parametrize(
