@@ -3,6 +3,7 @@
 import ctypes
 import os
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipeline.child import child
+from pipeline.sources.desktop import x_server
 from pipeline.sources.x11.display import (
     COOKIE,
     FAMILY_LOCAL,
@@ -21,6 +23,7 @@ from pipeline.sources.x11.display import (
     entries,
     open_display,
 )
+from tests.reservations import free_display
 
 HOST = socket.gethostname().encode()
 drawn = st.builds(
@@ -139,3 +142,26 @@ async def test_cookie_under_former_host_name_is_reported(monkeypatch: pytest.Mon
         NoDisplayError, match=r"under this machine's former name former-name; log in again, or type xauth add"
     ):
         await _opened(monkeypatch, tmp_path, [FORMER], [FORMER])
+
+
+@pytest.mark.component
+async def test_connection_survives_one_to_a_server_with_other_opcodes():
+    command = ["Xvfb", "-screen", "0", "64x64x24"]
+    async with x_server(command, "xvfb") as usual, x_server([*command, "-extension", "MIT-SHM"], "xvfb") as reduced:
+        with closing(open_display(usual)) as first, closing(open_display(reduced)) as second:
+            opcodes = [connection.query_extension("XFIXES").major_opcode for connection in (first, second)]
+            assert opcodes[0] != opcodes[1]
+            assert [connection.display.get_extension_major("XFIXES") for connection in (first, second)] == opcodes
+
+
+def test_failed_connection_leaves_no_socket_open(monkeypatch):
+    display, sockets = f":{free_display()}", []
+
+    def refuse(connection, _address):
+        sockets.append(connection)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(socket.socket, "connect", refuse)
+    with pytest.raises(NoDisplayError):
+        open_display(display)
+    assert {connection.fileno() for connection in sockets} == {-1}

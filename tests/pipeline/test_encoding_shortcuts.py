@@ -6,7 +6,7 @@ import av
 import numpy as np
 import pytest
 
-from pipeline.sources.encoding import cells
+from pipeline.sources.encoding import cells, x264
 from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Search
 from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
@@ -100,3 +100,31 @@ def test_encoder_changes_its_search_between_frames():
         buffer.update(Picture(long[36 * number :][:HEIGHT]))
         sizes.append(len(encoder.encode(buffer.frame, 40 * number, key=not number, search=search)[0][1]))
     assert sizes[2] < sizes[1] / 3
+
+
+def brightness_after_unreported_change():
+    """Encode a dark frame, then a bright one that is declared unchanged. Return the decoded brightness."""
+    encoder, decoder = LibraryEncoder(ENCODERS[0], WIDTH, HEIGHT, 25), av.CodecContext.create("h264", "r")
+    decoder.thread_count = 1
+    for number, brightness in enumerate((40, 40, 200)):
+        frame = av.VideoFrame.from_ndarray(np.full((HEIGHT * 3 // 2, WIDTH), brightness, np.uint8), "yuv420p")
+        ((_, stream),) = encoder.encode(frame, number, key=not number, changed=[], search=Search.NARROW)
+        (decoded,) = decoder.decode(av.Packet(stream))
+    return round(decoded.to_ndarray().mean(), -1)
+
+
+def test_encoder_skips_what_is_declared_unchanged():
+    assert brightness_after_unreported_change() == 40
+
+
+@pytest.mark.parametrize("offset", [0, 8, 16, 32, 40, 1 << 60])
+def test_encoder_examines_whole_frames_if_pyav_has_another_layout(offset, monkeypatch):
+    monkeypatch.setattr(x264, "_FIRST_FIELD", offset)
+    assert brightness_after_unreported_change() == 200
+
+
+@pytest.mark.parametrize(("name", "value"), [("library_versions", {"libavcodec": (99, 0, 0)}), ("_core", None)])
+def test_encoder_examines_whole_frames_with_another_ffmpeg(name, value, monkeypatch):
+    monkeypatch.setattr(av, name, value)
+    monkeypatch.setattr(x264, "_libraries", x264._load_libraries())
+    assert brightness_after_unreported_change() == 200

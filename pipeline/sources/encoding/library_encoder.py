@@ -57,7 +57,8 @@ class LibraryEncoder:
             return [(at, still)]
         if self._hint is None or self._hint.frame is not picture:
             self._hint = ChangeHint(picture)
-        self._hint.set([Rect(0, 0, picture.width, picture.height)] if changed is None else changed)
+        if not self._hint.set([Rect(0, 0, picture.width, picture.height)] if changed is None else changed):
+            is_still = False  # the frame may repaint macroblocks, so it must not be repeated over another picture
         self._search.set(search)
         return [
             (packet.pts, self._stills.follow(bytes(packet), is_key=packet.is_keyframe, is_still=is_still))
