@@ -231,7 +231,8 @@ def _resume(raw: bytes, at: int, header: bytes, check_key: bytes) -> int:
 def find(folder: Path) -> Sequence[tuple[Stream, int, Path]]:
     """List the journals in a directory by stream and index. Raises MalformedError for an invalid file name."""
     journals = []
-    for file in sorted(folder.glob("*.journal")):
+    files = folder.iterdir() if folder.exists() else ()  # glob would take an unreadable directory for an empty one
+    for file in sorted(file for file in files if file.name.endswith(".journal")):
         named = _NAME.fullmatch(file.name)
         if not named:
             raise MalformedError(f"{file.name} is not the name of a journal")

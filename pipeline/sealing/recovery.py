@@ -9,9 +9,11 @@ A sealed file without a ledger record is adopted if it decrypts with the session
 chunks. Its timestamps are lost unless a journal has them, and the manifest notes this.
 """
 
+import errno
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
@@ -145,10 +147,26 @@ async def close(
     return manifest
 
 
+def _read_unless_lost(read: Callable[[], bytes]) -> bytes | None:
+    """Return a file's content, or None if it is gone or the disk cannot return it.
+
+    An error that passes, such as a wrong owner, is raised: recovery can be retried, but a signed loss is permanent.
+    """
+    try:
+        return read()
+    except KeyError:
+        return None
+    except OSError as error:
+        if error.errno in {errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.ENOMEM}:
+            raise
+        return None
+
+
 def _policy(folder: Path, opening: Opening) -> list[Incident]:
     """Return the saved guest policy as manifest entries, if it matches the hash in the session's opening."""
-    with suppress(OSError, MalformedError):
-        signed = (folder / POLICY_FILE).read_bytes()
+    if (signed := _read_unless_lost((folder / POLICY_FILE).read_bytes)) is None:
+        return []
+    with suppress(MalformedError):
         verify_policy(signed, opening.policy, opening.identity, opening.network)
         return policy_incidents(signed, opening.started)
     return []
@@ -216,10 +234,11 @@ def _inspect_file(
     journal.
     """
     key = keys.chunk(*position)
+    if (data := _read_unless_lost(partial(storage.sink.read, name))) is None:
+        return None
     try:
-        data = storage.sink.read(name)
         header, plain = open_sealed(key.key, data)
-    except (KeyError, OSError, ChunkAuthenticationError, MalformedError):
+    except (ChunkAuthenticationError, MalformedError):
         return None
     is_it = (header.network, header.session, header.stream, header.index) == (keys.network, keys.session, *position)
     is_whole = book is None or (plain.startswith(book.data) and header.gaps - noted >= len(book.gaps))
@@ -235,13 +254,15 @@ def _check_unheaded_chunks(
     vouched = {leaf for head in heads for leaf in head.leaves}
     wrong = []
     for chunk in kept.chunks:
-        if chunk.leaf() not in vouched:
-            try:
-                open_chunk(kept.opening, chunk, storage.sink.read(chunk.file), keys)
-            except DamagedChunkError as error:
-                wrong.append(str(error))
-            except (KeyError, OSError):
-                wrong.append(f"{chunk.name} is in the records, its file is not there")
+        if chunk.leaf() in vouched:
+            continue
+        if (data := _read_unless_lost(partial(storage.sink.read, chunk.file))) is None:
+            wrong.append(f"{chunk.name} is in the records, its file is not there")
+            continue
+        try:
+            open_chunk(kept.opening, chunk, data, keys)
+        except DamagedChunkError as error:
+            wrong.append(str(error))
     return wrong
 
 

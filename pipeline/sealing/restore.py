@@ -60,8 +60,10 @@ def read_chunk(
             raise DamagedChunkError(error.chunk, f"{error.reason}; {advice}") from error
     try:
         sealed = read(chunk)
-    except (KeyError, OSError) as error:
+    except (KeyError, FileNotFoundError) as error:
         raise DamagedChunkError(chunk.name, "it is missing") from error
+    except OSError as error:
+        raise DamagedChunkError(chunk.name, f"it cannot be read ({error.strerror or error})") from error
     return open_chunk(opening, chunk, sealed, keys)
 
 

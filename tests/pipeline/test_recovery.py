@@ -1,10 +1,12 @@
 """Crash recovery: the recorder is killed at each of its steps, and so is recovery itself."""
 
+import errno
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -20,7 +22,7 @@ from pipeline.sealing import recovery
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, path
 from pipeline.sealing.participants import LINK_GUESTS_NAME, save_link_guests
-from pipeline.sealing.restore import stream_bytes
+from pipeline.sealing.restore import DamagedChunkError, stream_bytes
 from pipeline.sealing.sealed_file import Flags, parse
 from pipeline.sealing.writer import _SealJob
 from pipeline.stream import Fragment, Gap, Piece, Stream
@@ -428,6 +430,25 @@ async def test_recovery_reports_substituted_chunk_file(tmp_path: Path) -> None:
     incident = (await closed(disk))[1][0]
     assert "video/0" in incident
     assert "not those that were sealed" in incident
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+async def test_unreadable_chunk_is_not_signed_as_lost(tmp_path: Path, is_listed: bool) -> None:
+    disk = await opened(tmp_path)
+    journalled(tmp_path, 0, LINES[0])
+    await closed(disk)
+    disk.ledger.manifest = None
+    if not is_listed:
+        disk.ledger.rows.clear()
+    sealed = unrecorded(disk)
+    denied = patch.object(type(disk.chunks), "read", side_effect=PermissionError(errno.EACCES, "Permission denied"))
+    with denied, pytest.raises(PermissionError):
+        await closed(disk, sealed)
+    assert disk.ledger.manifest is None
+    await closed(disk, sealed)
+    assert played(disk) == [LINES[0]]
+    with denied, pytest.raises(DamagedChunkError, match="cannot be read"):
+        played(disk)
 
 
 async def test_no_plaintext_reaches_disk_during_or_after_recording(tmp_path: Path, autojump_clock: MockClock) -> None:
