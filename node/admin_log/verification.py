@@ -1,5 +1,6 @@
 """Verifies the hash chain and the signatures of the administrative log, or of an export of it."""
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -90,6 +91,9 @@ def verify_folder(folder: Path, node_id_file: Path) -> AdminLogVerdict:
         node_id_file.read_text(errors="replace", encoding="utf-8").strip() if node_id_file.exists() else verdict.signer
     )
     faults = []
+    if node is not None and not re.fullmatch("[0-9a-f]{64}", node):
+        faults.append(f"{node_id_file} is damaged, so the signer cannot be checked")
+        node = verdict.signer
     if verdict.first is not None and verdict.first["seq"] != 1:
         faults.append(f"the entries before entry {verdict.first['seq']} are missing")
     if verdict.signer not in {None, node}:

@@ -20,6 +20,8 @@ from node.admin_log.entries import (
     encode_entry,
 )
 from node.admin_log.files import LogFiles, LogPosition, encode_latest
+from node.exits import reason
+from node.files.failures import clear_failure, report_failure
 from node.files.file_lock import try_lock, unlock
 from pipeline import durable
 from pipeline.clock import wall_ms
@@ -31,6 +33,7 @@ RESERVE_BYTES: Final = 256 << 10
 """The space that is released for further entries when the disk is full."""
 LOCK_WAIT_S: Final = 10.0
 """How long a writer waits for the lock, which a suspended process may hold indefinitely."""
+_ACTIVITY: Final = "admin-log"
 _RETRY_S: Final = 0.005
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
@@ -45,9 +48,20 @@ class AdminLog:
         self._unlogged = 0
 
     def append(self, event: AdminEvent) -> int:
-        """Store an event durably and return its number. Raises OSError."""
-        with self._locked():
-            return self._append(event)
+        """Store an event durably and return its number. Raises OSError, which `doctor` then reports too."""
+        root = self._files.folder.parent
+        try:
+            with self._locked():
+                seq = self._append(event)
+        except OSError as error:
+            if root.is_dir():  # the setup pages log before there is a data directory
+                file = error.filename or self._files.folder
+                report_failure(
+                    root, _ACTIVITY, f"the administrative log could not store its last entry ({file}): {reason(error)}"
+                )
+            raise
+        clear_failure(root, _ACTIVITY)
+        return seq
 
     def try_append(self, event: AdminEvent) -> int | None:
         """Append an event that happens whether or not it can be logged. A failure is counted in the next entry."""

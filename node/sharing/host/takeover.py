@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import SessionId
+from node.exits import explain_os_errors
 from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.recording.pause_control import END, read_word
@@ -15,7 +16,10 @@ _REPLACED: Final = "replaced"
 
 
 def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
-    """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
+    """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs.
+
+    Raises UnavailableError if one cannot be ended, because its guests would go on watching.
+    """
     display = display.removesuffix(".0")
     ended = list[SessionId]()
     (folder / "display").write_text(display, encoding="utf-8")
@@ -23,7 +27,7 @@ def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = F
         if other == folder or not (other / GUESTS).exists() or not is_recording(other):
             continue
         if alone or read_word(other / "display") == display:
-            with suppress(OSError):  # it has just ended
+            with explain_os_errors(f"session {other.name[:12]} cannot be ended"), suppress(FileNotFoundError):
                 (other / "display").write_text(_REPLACED, encoding="utf-8")
                 (other / "wanted").write_text(END, encoding="utf-8")
                 ended.append(SessionId(bytes.fromhex(other.name)))
