@@ -37,6 +37,7 @@ from node.sessions.storage.offload import OFFLOAD_POSITION
 from node.sessions.storage.store_location import STORE_MOVE
 from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES
+from node.sharing.policies.policy_file import SAVED_POLICY
 from node.sharing.reconnect_grants import GRANT
 from node.transport_setup import ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
@@ -81,6 +82,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     RECEIPT,
     RECEIVED_BATCH,
     SEARCH_REVISION,
+    SAVED_POLICY,
     SEND_PROBLEM,
     SIGNED_BATCH,
     STORE_MOVE,

@@ -246,5 +246,7 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
 
 def check_admin_log(home: Home) -> Iterator[Finding]:
     """Check that the administrative log still has its newest signed entry. `verify log` checks all entries."""
-    if (problem := LogFiles(home.admin_log).truncation(None)) is not None:
+    files = LogFiles(home.admin_log)
+    if (problem := files.truncation(None)) is not None:
+        problem += f"; {files.latest_file} must match {files.entries_folder}"
         yield Finding("log.damaged", f"the administrative log is damaged ({problem}): run `lucid-node verify log`")

@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.types import Message, Receive, Scope, Send
 
-from node.exits import CheckFailedError, CommandError, ErrorId, NotFoundError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, NotFoundError, UnavailableError, UsageError, reason
 from node.web.auth import MissingScopeError, NotAuthenticatedError, RateLimitError
 from node.web.forms.refusals import Refusal, refusals_of
 from node.web.forms.state import REFUSED, RefusedForm, refused_form
@@ -62,6 +62,7 @@ def handle_errors(app: FastAPI) -> None:
     app.add_exception_handler(RequestValidationError, _handle_invalid_arguments)
     app.add_exception_handler(HTTPException, _handle_http_error)
     app.add_exception_handler(ClientDisconnect, _handle_disconnect)
+    app.add_exception_handler(OSError, _handle_os_error)
     app.add_exception_handler(Exception, _handle_crash)
 
 
@@ -147,6 +148,13 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
 async def _handle_disconnect(_request: Request, _error: Exception) -> Response:
     """End a request whose client left while sending it. Nobody reads the response, and there is nothing to log."""
     return Response(status_code=400)
+
+
+async def _handle_os_error(request: Request, error: Exception) -> Response:
+    """Report a file that cannot be used, which is no fault in Lucid. Any other OSError is unexpected."""
+    if not isinstance(error, OSError) or error.filename is None:
+        raise error
+    return await render_error(request, UnavailableError(f"{error.filename}: {reason(error)}"))
 
 
 async def _handle_crash(request: Request, _error: Exception) -> Response:

@@ -12,6 +12,7 @@ from consensus.records import pack
 from node.console import clock, size
 from node.exits import UsageError
 from node.files.input_files import read_input
+from node.files.state_file import OnDamage, StateFile
 from node.sharing.policies.policy import UNRESTRICTED, hours_text, quote_pattern
 from node.sharing.policies.policy_hours import read_hours
 from node.sharing.policies.policy_lists import (
@@ -112,6 +113,22 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
+
+
+def _parse_saved(data: bytes) -> Policy:
+    if not data:
+        raise ValueError("the file is empty")
+    return parse_policy(data, "")
+
+
+SAVED_POLICY: Final = StateFile(
+    "policies/*.policy",
+    _parse_saved,
+    OnDamage.IGNORE,
+    "no desktop can be shared under this policy",
+    "correct it, or run `rm {file}` and create the policy again",
+)
+"""A policy that the web UI has saved. `read_policy` refuses a damaged one, and names its wrong lines."""
 
 
 def narrow_policy(policy: Policy, name: str, nodes: Iterable[NodeId], visit_lasts: float | None) -> Policy:

@@ -56,11 +56,17 @@ def policies(home: Home) -> dict[str, object]:
     """Describe each policy file and list the sessions that used it. Blocks."""
     held = _sessions_by_policy(home)
     network = network_of(home)
-    files = [_describe_file(path, network, held) for path in sorted(home.policies.glob(f"*{SUFFIX}"))]
+    files = [_describe_file(path, network, held) for path in _policy_files(home)]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
     values: dict[str, object] = {"files": files, "others": others, "looked": _listing_limit(home)}
     return values | {"zones": sorted(available_timezones())}
+
+
+def _policy_files(home: Home) -> list[Path]:
+    """Return the saved policies. Raises OSError, so that an unreadable directory is not shown as empty."""
+    files = home.policies.iterdir() if home.policies.exists() else ()
+    return sorted(file for file in files if file.name.endswith(SUFFIX))
 
 
 def _listing_limit(home: Home) -> int | None:
@@ -169,7 +175,7 @@ def policy_names(home: Home) -> list[str]:
 def policy_path(home: Home, name: str) -> Path:
     """Return the path of an existing policy file. A name cannot escape the policies directory."""
     path = home.policies / f"{name}{SUFFIX}"
-    if path not in home.policies.glob(f"*{SUFFIX}"):
+    if path not in _policy_files(home):
         raise CheckFailedError("there is no such policy: reload the page")
     return path
 

@@ -63,7 +63,10 @@ def listed_guests(desk: DesktopRow) -> list[ListedGuestRow]:
 
 def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:
     """Return the recordings that are not shared, and the jobs, which hold links and guests' messages. Blocks."""
-    jobs = current_jobs(home.jobs) if with_jobs else []
+    try:
+        jobs = current_jobs(home.jobs) if with_jobs else []
+    except OSError:  # `doctor` names the directory, and the owner must still be able to remove a guest
+        jobs = []
     running = [job for job in jobs if not job.has_ended]
     starting = {job.session for job in running if job.command == SHARE}
     recordings = [
