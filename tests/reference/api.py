@@ -37,6 +37,7 @@ JSON of at most {REQUEST_BYTES_MAX >> 20} MiB. Closing the connection cancels th
 The daemon sends any number of `{{"progress": {{…}}}}` lines, then either `{{"result": {{…}}}}` or
 `{{"error": MESSAGE, "code": N}}`. N is a command's exit code: 1 if the request was refused, 2 if it is invalid, 3 if it
 cannot be done at the moment. An error with `"starting": true` means that the node has not connected to its network yet.
+Here and over HTTP, an error may also have [`error_id` and `error_values`](errors.md).
 
 A missing or mistyped argument is an error with code 2. Unknown arguments are ignored. Calls that need a chain or
 payouts fail on a network without them. Some calls take a file descriptor, sent with the request as `SCM_RIGHTS`. For a

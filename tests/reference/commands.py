@@ -15,7 +15,8 @@ after installation, `man lucid-node-COMMAND`. Settings are described in the [con
 """
 CONVENTIONS: Final = f"""
 - **JSON.** With `--json`, the last line of standard output is one JSON object. Keys are in snake_case, bytes are
-  lowercase hex, and a session's ID is under `session`. An error is an object with `error` and `code`.
+  lowercase hex, and a session's ID is under `session`. An error is an object with `error` and `code`, and may have
+  [`error_id` and `error_values`](errors.md).
 - **Errors** are one line on standard error that names the cause and the fix.
 - **Progress** of long operations is shown on a terminal, and not in a pipe.
 - **Values.** A SESSION is an ID, a unique prefix of one, or `last`. A TIME is a duration such as `90s`, `5m`, `1h30m`
