@@ -9,8 +9,7 @@ from typing import Final
 
 import trio
 
-from consensus.ids import Millis, Network
-from consensus.signing import KeyPair
+from consensus.ids import Millis
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.files.failures import clear_failure, report_failure
@@ -36,8 +35,6 @@ class OnionRotator:
     def __init__(
         self,
         onion: RotatingOnion,
-        identity: KeyPair,
-        network: Network,
         since: Callable[[], Millis],
         publish: Callable[[tuple[Onion, ...]], None],
         log: EventLog,
@@ -47,8 +44,6 @@ class OnionRotator:
         is_named: bool,
     ) -> None:
         self._onion = onion
-        self._identity = identity
-        self._network = network
         self._since = since
         self._publish = publish
         self._log = log
@@ -101,5 +96,5 @@ class OnionRotator:
         return {"named": self._is_named}
 
     async def _rotate(self, *, emergency: bool) -> None:
-        await self._onion.rotate(self._identity, self._network, emergency=emergency)
+        await self._onion.rotate(emergency=emergency)
         self._log.info("onion.moved", onion=self._onion.onion, emergency=emergency)

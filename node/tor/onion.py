@@ -1,9 +1,7 @@
-"""Onion keys and addresses, and the signed record of an address rotation.
+"""Onion keys and addresses, and the rotation record that releases up to 0.4.0 stored.
 
 The onion key is independent of the identity key. With a single key, anyone who learnt a node's identity could probe and
-flood it indefinitely, tor's process would hold the identity secret, and a new address would mean a new identity. A
-signed record links the two keys. It is given only to those who should know the link, and proves nothing until the
-encrypted session has authenticated the other end.
+flood it indefinitely, tor's process would hold the identity secret, and a new address would mean a new identity.
 
     address = base32(key 32 B ‖ checksum 2 B ‖ version 03)      checksum = SHA3-256(".onion checksum" ‖ key ‖ 03)[:2]
 
@@ -21,8 +19,8 @@ from typing import Annotated, ClassVar, Final, NewType
 from nacl.bindings import crypto_core_ed25519_is_valid_point, crypto_scalarmult_base
 
 from consensus.errors import LucidError
-from consensus.ids import Millis, Network, NodeId
-from consensus.records import Size, pack
+from consensus.ids import Millis, NodeId
+from consensus.records import Size
 from consensus.signing import KeyPair
 
 Onion = NewType("Onion", str)
@@ -98,11 +96,7 @@ def _checksum(key: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class OnionRotation:
-    """A statement that an identity has moved to a new onion address. The old one works until `old_until` (Unix ms).
-
-    An emergency rotation is signed only by the identity, because the old key is lost or stolen. It should be accepted
-    only after confirmation by a person.
-    """
+    """A statement that an identity has moved to a new onion address. The old one works until `old_until`."""
 
     VERSION: ClassVar = 1
     identity: Annotated[NodeId, Size(32)]
@@ -123,24 +117,3 @@ class SignedOnion:
     by_identity: Bytes64
     by_old: Bytes64 | None
     by_new: Bytes64 | None
-
-
-_ROTATION: Final = "onion-rotation"
-
-
-def sign_rotation(
-    rotation: OnionRotation, identity: KeyPair, network: Network, *, old: KeyPair | None, new: KeyPair | None
-) -> bytes:
-    """Sign and encode a rotation. The identity always signs, and both onion keys sign unless it is an emergency.
-
-    Raises ValueError if the keys differ from those in the rotation.
-    """
-    wanted = (rotation.identity, None, None) if rotation.emergency else (rotation.identity, rotation.old, rotation.new)
-    if wanted != (identity.public, old and old.public, new and new.public):
-        raise ValueError(
-            "an onion address rotation must be signed by the keys it names, "
-            "and an emergency rotation by the identity alone"
-        )
-    body = pack(rotation)
-    by_old, by_new = (key.sign(_ROTATION, network, body) if key else None for key in (old, new))
-    return pack(SignedOnion(body, identity.sign(_ROTATION, network, body), by_old, by_new))

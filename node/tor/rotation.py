@@ -1,13 +1,13 @@
 """Crash-safe rotation of a node's onion address, with a period in which both addresses work.
 
-    rotate:  create and save `next` → serve it → dial it → sign and save the record; current → old, next → current
+    rotate:  create and save `next` → serve it → dial it → save current → old, next → current
     overlap: both addresses work    → after `old_until`, withdraw the old one and delete its seed
 
 State is saved before it is acted on, so no address is announced whose seed could be lost, and none is served whose seed
 has been deleted. Peers learn both addresses from our entry in the peer directory. An entry lives for half the overlap,
 so a peer whose entry lists only the old address can still reach us.
 
-Source: node.tor.onion (the record and its signatures); docs/internals/architecture.md.
+Source: docs/internals/architecture.md.
 """
 
 import secrets
@@ -19,13 +19,12 @@ from typing import Annotated, ClassVar, Final
 import trio
 
 from consensus.errors import LucidError
-from consensus.ids import Millis, Network, NodeId
+from consensus.ids import Millis
 from consensus.records import Size, unpack
-from consensus.signing import KeyPair
 from node.net.endpoints import Endpoint
 from node.net.nursery import bare_nursery
 from node.tor.interface import OnionService, Tor
-from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of, sign_rotation
+from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of
 from node.tor.socks import DialFailedError
 from pipeline.clock import wall_ms
 
@@ -52,18 +51,21 @@ class OnionKeys:
     VERSION: ClassVar = 1
     current: Annotated[bytes, Size(32)] = field(repr=False)
     seq: int = 0
-    """The sequence number of the latest rotation record. It increases with each rotation."""
+    """The number of rotations so far."""
     next: Bytes32 | None = field(repr=False, default=None)
     """A seed that has been generated but not yet announced."""
     old: Bytes32 | None = field(repr=False, default=None)
     old_until: Millis = _NEVER
+    """The time of the last rotation plus `OVERLAP_MS`. It outlives `old`, since it also dates `current`."""
     record: bytes = b""
-    """The signed rotation to `current`. Empty before the first rotation."""
+    """A `SignedOnion`, if release 0.4.0 or earlier made the last rotation. Only its time is read."""
 
     @property
     def since(self) -> Millis | None:
         """The time of the rotation to `current` in Unix ms, or None if there has been no rotation."""
-        return unpack(OnionRotation, unpack(SignedOnion, self.record).body).not_before if self.record else None
+        if self.record:
+            return unpack(OnionRotation, unpack(SignedOnion, self.record).body).not_before
+        return Millis(self.old_until - OVERLAP_MS) if self.old_until else None
 
 
 class RotatingOnion:
@@ -133,13 +135,10 @@ class RotatingOnion:
         self.changed.set()
         self.changed = trio.Event()
 
-    async def rotate(
-        self, identity: KeyPair, network: Network, *, overlap_ms: int = OVERLAP_MS, emergency: bool = False
-    ) -> bytes:
-        """Publish and dial a new onion service, switch to it, and return the signed rotation record.
+    async def rotate(self, *, emergency: bool = False) -> None:
+        """Publish and dial a new onion service, and switch to it.
 
-        Use `emergency` if the old key is compromised: the old service is withdrawn immediately, and only the identity
-        signs the record.
+        Use `emergency` if the old key is compromised: the old service is withdrawn immediately.
 
         Raises NewOnionUnreachableError, or RotationUnderwayError if the previous address is still active and this is
         not an emergency.
@@ -157,12 +156,11 @@ class RotatingOnion:
             assert seed is not None
             await self._serve(seed)
             await self._reach(onion_of(seed))
-            self._commit(
-                _rotate_keys(self.keys, seed, identity, network, self.now(), 0 if emergency else overlap_ms, emergency)
-            )
-            if emergency and self.keys.old is not None:
-                await self._forget(self.keys.old)
-            return self.keys.record
+            former = self.keys.current
+            until = Millis(self.now() + OVERLAP_MS)
+            self._commit(OnionKeys(seed, self.keys.seq + 1, old=None if emergency else former, old_until=until))
+            if emergency:
+                await self._tor.withdraw(onion_of(former))
 
     async def _serve(self, seed: bytes) -> None:
         await self._tor.serve(OnionService(seed, self._ports, self._readers))
@@ -186,7 +184,7 @@ class RotatingOnion:
         """Withdraw the old service and delete its seed. Open streams are unaffected."""
         await self._tor.withdraw(onion_of(seed))
         if self.keys.old == seed:
-            keys = replace(self.keys, old=None, old_until=_NEVER)
+            keys = replace(self.keys, old=None)
             with suppress(OSError):  # disk full: the seed has expired, so the next start deletes it
                 self._save(keys)
             self.keys = keys
@@ -196,16 +194,3 @@ class RotatingOnion:
         self._save(keys)
         self.keys = keys
         self.recheck()
-
-
-def _rotate_keys(
-    keys: OnionKeys, seed: bytes, identity: KeyPair, network: Network, now: Millis, overlap_ms: int, emergency: bool
-) -> OnionKeys:
-    """Return the stored onion keys as they will be after switching to the key derived from `seed`."""
-    old = KeyPair.from_seed(keys.current)
-    new = KeyPair.from_seed(seed)
-    until = Millis(now + overlap_ms)
-    body = OnionRotation(NodeId(identity.public), old.public, new.public, keys.seq + 1, now, until, emergency)
-    signers = (None, None) if emergency else (old, new)
-    record = sign_rotation(body, identity, network, old=signers[0], new=signers[1])
-    return OnionKeys(seed, keys.seq + 1, None, keys.current, until, record)

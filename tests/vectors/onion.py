@@ -6,7 +6,7 @@ from typing import Annotated, Any, ClassVar, Final
 from consensus.ids import Millis, Network, NodeId
 from consensus.records import Size, pack
 from consensus.signing import KeyPair
-from node.tor.onion import OnionRotation, SignedOnion, sign_rotation
+from node.tor.onion import OnionRotation, SignedOnion
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +25,15 @@ def sign_binding(binding: OnionBinding, identity: KeyPair, network: Network) -> 
     """Sign and encode a binding."""
     body = pack(binding)
     return pack(SignedOnion(body, identity.sign("onion-binding", network, body), None, None))
+
+
+def sign_rotation(
+    rotation: OnionRotation, identity: KeyPair, network: Network, *, old: KeyPair | None, new: KeyPair | None
+) -> bytes:
+    """Sign and encode a rotation, as releases up to 0.4.0 did."""
+    body = pack(rotation)
+    by_old, by_new = (key.sign("onion-rotation", network, body) if key else None for key in (old, new))
+    return pack(SignedOnion(body, identity.sign("onion-rotation", network, body), by_old, by_new))
 
 
 IDENTITY, OLD, NEW = (KeyPair.from_seed(bytes([number] * 32)) for number in (1, 2, 3))

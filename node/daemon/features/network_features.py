@@ -97,8 +97,6 @@ class OnionFeature:
         self._context = context
         self._rotator = OnionRotator(
             onion,
-            opened.secrets.identity,
-            context.network,
             lambda: onion_since(opened.home, onion.keys),
             self._publish,
             context.log,

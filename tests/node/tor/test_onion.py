@@ -2,14 +2,11 @@
 
 import base64
 import hashlib
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import MalformedError
-from consensus.ids import Network
 from consensus.signing import KeyPair
 from node.tor.onion import (
     BadOnionError,
@@ -19,11 +16,9 @@ from node.tor.onion import (
     onion_of,
     parse_onion,
     reader_key,
-    sign_rotation,
 )
-from tests.node.tor.rotations import verified_rotation
-from tests.vectors.make import NETWORK
-from tests.vectors.onion import IDENTITY, NEW, OLD, ROTATION
+from node.tor.rotation import OnionKeys
+from tests.vectors.onion import ROTATION
 from tests.vectors.stored import vector
 
 VECTORS = vector("onion_v1")
@@ -93,34 +88,6 @@ def test_client_authorisation_key_matches_rfc_7748_vector() -> None:
     assert base64.b32decode(reader_key(alice) + "====") == public
 
 
-def test_version_1_records_match_golden_vectors() -> None:
-    rotation, emergency = (bytes.fromhex(VECTORS[name]) for name in ("rotation", "emergency"))
-    assert verified_rotation(rotation, ROTATION.identity, NETWORK) == ROTATION
-    assert sign_rotation(ROTATION, IDENTITY, NETWORK, old=OLD, new=NEW) == rotation
-    assert verified_rotation(emergency, ROTATION.identity, NETWORK) == replace(ROTATION, emergency=True)
-    assert sign_rotation(replace(ROTATION, emergency=True), IDENTITY, NETWORK, old=None, new=None) == emergency
-
-
-@given(st.data())
-def test_changing_any_byte_invalidates_record(data: st.DataObject) -> None:
-    whole = data.draw(st.sampled_from([bytes.fromhex(VECTORS[name]) for name in ("rotation", "emergency")]))
-    offset = data.draw(st.integers(0, len(whole) - 1))
-    changed = bytearray(whole)
-    changed[offset] ^= data.draw(st.integers(1, 255))
-    with pytest.raises(MalformedError):
-        verified_rotation(bytes(changed), ROTATION.identity, NETWORK)
-
-
-def test_signing_rotation_requires_the_keys_it_names() -> None:
-    strange = KeyPair.from_seed(bytes(32))
-    for old, new in ((None, NEW), (OLD, None), (strange, NEW), (OLD, strange)):
-        with pytest.raises(ValueError, match="the keys it names"):
-            sign_rotation(ROTATION, IDENTITY, NETWORK, old=old, new=new)
-    with pytest.raises(ValueError, match="the keys it names"):
-        sign_rotation(replace(ROTATION, emergency=True), IDENTITY, NETWORK, old=OLD, new=NEW)
-
-
-def test_record_is_invalid_on_another_network() -> None:
-    data = sign_rotation(ROTATION, IDENTITY, Network(bytes(32)), old=OLD, new=NEW)
-    with pytest.raises(MalformedError, match="signature is invalid"):
-        verified_rotation(data, ROTATION.identity, NETWORK)
+@pytest.mark.parametrize("name", ["rotation", "emergency"])
+def test_record_of_an_earlier_release_dates_the_address(name: str) -> None:
+    assert OnionKeys(bytes(32), record=bytes.fromhex(VECTORS[name])).since == ROTATION.not_before

@@ -12,21 +12,16 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ids import Millis, Network, NodeId
+from consensus.ids import Millis
 from consensus.records import pack, unpack
-from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
 from node.testbed.doubles.loopback_tor import LoopbackOnions
 from node.tor.interface import Tor
-from node.tor.onion import Onion, OnionRotation, key_of, onion_of
+from node.tor.onion import Onion, onion_of
 from node.tor.rotation import OVERLAP_MS, NewOnionUnreachableError, OnionKeys, RotatingOnion, RotationUnderwayError
 from node.tor.socks import DialFailedError
 from tests.node.tor.echo import echo_at, echoed
-from tests.node.tor.rotations import verified_rotation
 from tests.node.tor.test_interface import Pair, loopback, system
-
-IDENTITY = KeyPair.from_seed(bytes(32))
-NETWORK = Network(bytes(32))
 
 
 class Crash(Exception):
@@ -63,15 +58,6 @@ def fresh() -> OnionKeys:
     return OnionKeys(secrets.token_bytes(32))
 
 
-def rotation_from(old: Onion, record: bytes) -> OnionRotation:
-    """Verify that a record rotates our identity away from `old`, and return it."""
-    rotation = verified_rotation(record, NodeId(IDENTITY.public), NETWORK)
-    assert rotation.old == key_of(old) != rotation.new
-    assert rotation.seq > 0
-    assert rotation.not_before <= rotation.old_until
-    return rotation
-
-
 @asynccontextmanager
 async def running(rotating: RotatingOnion, target: Path) -> AsyncIterator[RotatingOnion]:
     async with bare_nursery() as nursery:
@@ -100,14 +86,13 @@ async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: 
                     while old not in server.status().onions:
                         await server.changed(server.status())
                     stream = await client.dial(old, 80, "peer")
-                    record = await node.rotate(IDENTITY, NETWORK)
-                    rotation = rotation_from(old, record)
-                    assert rotation.new == key_of(node.onion)
-                    assert rotation.old_until == disk.wall + OVERLAP_MS
+                    await node.rotate()
+                    assert node.onion != old
+                    assert node.keys.old_until == disk.wall + OVERLAP_MS
                     assert await reachable(client, old)
                     assert await reachable(client, node.onion)
                     assert set(server.status().onions) == {old, node.onion}
-                    disk.wall = rotation.old_until
+                    disk.wall = node.keys.old_until
                     node.recheck()
                     while old in server.status().onions:
                         await server.changed(server.status())
@@ -115,7 +100,8 @@ async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: 
                     assert not await reachable(client, old)
                     assert await echoed(stream) == b"hello"  # open streams survive
                     await stream.aclose()
-            assert disk.keys == OnionKeys(disk.keys.current, 1, record=record)  # the old seed is deleted
+            assert disk.keys == OnionKeys(disk.keys.current, 1, old_until=disk.wall)  # the old seed is deleted
+            assert disk.keys.since == disk.wall - OVERLAP_MS
             await server.withdraw(node.onion)
 
 
@@ -132,7 +118,8 @@ async def test_node_is_reachable_and_can_rotate_after_crash_at_any_save(emergenc
                 await check_after_restart(disk, target, first)
                 if not crashed:
                     break
-            assert crash_at == 4  # three saves: the new seed, the switch and the removal of the old seed
+            # The saves are the new seed, the switch and, after an overlap, the removal of the old seed.
+            assert crash_at == (3 if emergency else 4)
 
 
 async def rotate_until_crash(disk: Disk, target: Path, *, emergency: bool) -> bool:
@@ -140,7 +127,7 @@ async def rotate_until_crash(disk: Disk, target: Path, *, emergency: bool) -> bo
     onions = LoopbackOnions()
     try:
         async with running(disk.rotating(onions.tor()), target) as node:
-            await node.rotate(IDENTITY, NETWORK, emergency=emergency)
+            await node.rotate(emergency=emergency)
             disk.wall = Millis(disk.wall + OVERLAP_MS)
             node.recheck()
             await trio.testing.wait_all_tasks_blocked()
@@ -150,22 +137,19 @@ async def rotate_until_crash(disk: Disk, target: Path, *, emergency: bool) -> bo
 
 
 async def check_after_restart(disk: Disk, target: Path, first: Onion) -> None:
-    """Restart the node and check that any address it announced leads to it, directly or by a rotation record."""
+    """Restart the node and check that it is reachable and can rotate again."""
     onions = LoopbackOnions()
     disk.crash_at = None
     async with running(disk.rotating(onions.tor()), target) as node:
         peer = onions.tor()
         await trio.testing.wait_all_tasks_blocked()
         assert await reachable(peer, node.onion)
-        if node.keys.record:
-            assert rotation_from(first, node.keys.record).new == key_of(node.onion)
-        else:
-            assert node.onion == first
+        assert (node.onion == first) is (node.keys.since is None)
         served = node.onion
         begun = node.keys.next
         if node.keys.old is not None:
             node.keys = replace(node.keys, old=None)
-        await node.rotate(IDENTITY, NETWORK)
+        await node.rotate()
         assert await reachable(peer, served)
         assert await reachable(peer, node.onion)
         assert begun in {None, node.keys.current}  # an interrupted rotation is resumed
@@ -178,14 +162,13 @@ async def test_rotations_do_not_overlap_and_emergency_drops_old_onion() -> None:
             peer = onions.tor()
             async with running(disk.rotating(onions.tor()), target) as node:
                 first = node.onion
-                await node.rotate(IDENTITY, NETWORK)
+                await node.rotate()
                 second = node.onion
                 with pytest.raises(RotationUnderwayError):
-                    await node.rotate(IDENTITY, NETWORK)
+                    await node.rotate()
                 assert node.onion == second
-                record = await node.rotate(IDENTITY, NETWORK, emergency=True)
-                rotation: OnionRotation = rotation_from(second, record)
-                assert (rotation.emergency, rotation.seq, rotation.old_until) == (True, 2, disk.wall)
+                await node.rotate(emergency=True)
+                assert (disk.keys.seq, disk.keys.since) == (2, disk.wall)
                 assert [await reachable(peer, onion) for onion in (first, second, node.onion)] == [False, False, True]
                 assert disk.keys.old is None
 
@@ -196,12 +179,12 @@ async def test_unreachable_new_onion_is_not_announced(autojump_clock: trio.testi
     with tempfile.TemporaryDirectory(prefix="ro") as folder:
         async with running(disk.rotating(onions.tor()), Path(folder, "b")) as node:
             with pytest.raises(NewOnionUnreachableError, match="nothing is listening behind it"):
-                await node.rotate(IDENTITY, NETWORK)
-            assert (node.onion, disk.keys.record) == (first, b"")
+                await node.rotate()
+            assert (node.onion, disk.keys.since) == (first, None)
             begun = disk.keys.next
             assert begun is not None
             async with echo_at(Path(folder, "b")):
-                await node.rotate(IDENTITY, NETWORK)
+                await node.rotate()
             assert node.keys.current == begun
 
 
