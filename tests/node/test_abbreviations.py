@@ -11,13 +11,15 @@ from node.cli import parser
 from node.exits import UsageError
 
 SURFACE = Path(__file__).parents[1] / "released" / "surface.txt"
+SURFACE_LINES = {"0.3.0": 1625, "latest": None}
+"""Where each release ends in that file. A later option must not excuse the loss of an earlier abbreviation."""
 Command = tuple[str, ...]
 
 
-def released_options() -> dict[Command, list[str]]:
+def released_options(release: str) -> dict[Command, list[str]]:
     """Return the long options of each released command."""
     options = defaultdict[Command, list[str]](list)
-    for line in SURFACE.read_text().splitlines():
+    for line in SURFACE.read_text().splitlines()[: SURFACE_LINES[release]]:
         program, *words = line.split()
         if program == "lucid-node" and words and words[-1].startswith("--"):
             options[tuple(words[:-1])].append(words[-1])
@@ -25,9 +27,9 @@ def released_options() -> dict[Command, list[str]]:
     return options
 
 
-def released_abbreviations() -> Iterator[tuple[Command, str, str]]:
+def released_abbreviations(release: str) -> Iterator[tuple[Command, str, str]]:
     """Yield (command, option, prefix) for each prefix that was unambiguous in the command and its parents."""
-    released = released_options()
+    released = released_options(release)
     for command, options in released.items():
         levels = [released.get(command[:depth], []) for depth in range(len(command) + 1)]
         for option in options:
@@ -45,9 +47,10 @@ def parsers_of(program: argparse.ArgumentParser, command: Command) -> list[argpa
     return parsers
 
 
-def test_every_released_abbreviation_means_the_same_option() -> None:
+@pytest.mark.parametrize("release", SURFACE_LINES)
+def test_every_released_abbreviation_means_the_same_option(release: str) -> None:
     program = parser()
-    abbreviations = [*released_abbreviations()]
+    abbreviations = [*released_abbreviations(release)]
     assert len(abbreviations) > 3_000
     broken = []
     for command, option, prefix in abbreviations:

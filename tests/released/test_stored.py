@@ -4,8 +4,8 @@
 legal hold, plus bundles, exported keys and each session's playback digest. It also contains the data directories of
 three nodes with their chain. From 7bd35fb on it adds a backup, a deleted session, a policy, an API token, a playable
 bundle and a guest's receipts. From c0da4dcd on it adds a node without a network, with timestamps, tiles, a search
-index, names and the administrative log. `offered.txt` lists the released settings, metrics, `status --json` fields and
-API routes.
+index, names and the administrative log, and from 38064ca7 on that node has devices for unattended access. `offered.txt`
+lists the released settings, metrics, `status --json` fields and API routes.
 """
 
 import contextlib
@@ -41,6 +41,7 @@ FIRST: Final = "b870cf2"
 """The release that had no backups, policies or API yet."""
 LATER: Final = [path for path in DATA if not path.name.startswith(FIRST)]
 WITH_STANDALONE_NODE: Final = [path for path in LATER if not path.name.startswith("7bd35fb")]
+WITH_DEVICES: Final = [path for path in WITH_STANDALONE_NODE if not path.name.startswith("c0da4dcd")]
 
 
 def release_of(path: Path) -> str:
@@ -161,6 +162,13 @@ def test_released_timestamps_tiles_search_index_names_and_log_open(stored: Path)
     run_cli(*ours, "extract", "last", "--sharp", "--out", stored / "sharp.mp4")
     assert (stored / "sharp.mp4").stat().st_size
     assert run_cli(*ours, "verify", stored / "owner" / "visit.mp4")["valid"]
+
+
+@pytest.mark.parametrize("stored", WITH_DEVICES, ids=release_of, indirect=True)
+def test_released_devices_keep_their_links(stored: Path) -> None:
+    ours = ("--home", stored / "solo" / "home", "--passphrase-file", stored / "owner" / "passphrase")
+    links = [run_cli(*ours, "access", "link", device)["link"] for device in ("laptop", "phone")]
+    assert links == (stored / "solo" / "links.txt").read_text().split()
 
 
 async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
