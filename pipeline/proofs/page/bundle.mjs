@@ -20,11 +20,13 @@ const HEAD_FAULTS_MAX = 1000
 const PIECE = 2 ** 22
 const SEGMENT = 16_384
 
+export const NO_SIGNER = "who the signer is, unless you compare the signer's key with one that you trust"
+export const NOT_A_BUNDLE = "this is not a readable proof bundle"
 const NO_TIME = "when it was recorded: the times are not confirmed by an anchor or a witness"
 const NOT_PROVEN = [
   "that the recording shows what was really on the screen",
   NO_TIME,
-  "who the signer is, unless you compare the signer's key with one that you trust",
+  NO_SIGNER,
 ]
 const ROLE_TEXTS = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
 
@@ -79,7 +81,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   const added = optionalFiles(version)
   if (added === null) {
     const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
-    findings.add("bundle", `this is not a readable proof bundle: lucid-bundle is ${unknown}`)
+    findings.add("bundle", `${NOT_A_BUNDLE}: lucid-bundle is ${unknown}`)
     return unreadVerdict(findings.faults)
   }
   for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.add("bundle", `${name} is missing from the bundle`)

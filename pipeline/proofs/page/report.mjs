@@ -1,5 +1,5 @@
 // Turns a verdict into the report: a headline, answers to an auditor's questions, and the technical details.
-import { verdictToJson } from "./bundle.mjs"
+import { NO_SIGNER, NOT_A_BUNDLE, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
 import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { fingerprint } from "./fingerprint.mjs"
@@ -15,7 +15,7 @@ const paragraph = (text, className = "") => createElement("p", text, { className
 const section = (title, ...content) => createElement("section", "", {}, createElement("h3", label(title)), ...content)
 const folded = (title, ...content) => createElement("details", "", {}, createElement("summary", title), ...content)
 const table = (rows) => createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", name), createElement("dd", value)]))
-const withoutSigner = (statements, isTrusted) => statements.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
+const withoutSigner = (statements, isTrusted) => statements.filter((sentence) => !(isTrusted && sentence === NO_SIGNER))
 
 /** Returns a list of items, each a kind ("good", "open", "bad" or "plain") and a sentence. */
 function list(items) {
@@ -166,7 +166,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, trail, failu
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
   if (!found.valid) {
-    const isNotBundle = found.faults.some(({ reason }) => reason.startsWith("this is not a readable proof bundle"))
+    const isNotBundle = found.faults.some(({ reason }) => reason.startsWith(NOT_A_BUNDLE))
     return brief("bad", "damaged", paragraph(label(isNotBundle ? "notBundle" : "damagedWhy")), ...source(file), ...faultList(found.faults))
   }
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))

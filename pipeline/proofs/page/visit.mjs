@@ -1,6 +1,7 @@
 // Implements "Verify a visit file" in docs/internals/formats.md. The rules and messages must equal those of
 // pipeline/proofs/visit.py and visit_verdict.py.
 import { bytesOf } from "./archive.mjs"
+import { NO_SIGNER } from "./bundle.mjs"
 import { hex, join, MalformedError, number, same } from "./cbor.mjs"
 import { unprovenByLink } from "./link_guests.mjs"
 import { pack, unpack } from "./records.mjs"
@@ -20,7 +21,7 @@ const NOT_PROVEN = [
   "who used a guest's key, and whether that person read the notice or looked at the screen",
   "that the recording shows what was really on the screen",
   "when it was sent: the times come from the owner's clock alone",
-  "who the signer is, unless you compare the signer's key with one that you trust",
+  NO_SIGNER,
 ]
 
 const letters = (bytes) => String.fromCharCode(...bytes)

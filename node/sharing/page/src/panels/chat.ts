@@ -1,6 +1,6 @@
 // The Chat panel. A line appears only when the desktop has recorded it and sent it back.
 import { byId, create, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
-import { notify } from "../notices.ts"
+import { dismissNote, isNoteShown, notify } from "../notices.ts"
 import { onJson, send } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { on, visit } from "../visit/state.ts"
@@ -20,6 +20,7 @@ interface ChatLine {
 const field = element("chat-text", HTMLInputElement)
 const known = new Set<number>()
 let unread = 0
+let announcement = ""
 
 /** Name the sender. A guest chooses their name freely, so it never stands alone. */
 function senderOf({ from, name }: ChatLine): string {
@@ -50,7 +51,9 @@ function onLine(line: ChatLine): void {
   scrollToEnd()
   if (isOwn || isOpen("chat-panel")) return
   setUnread(unread + 1)
-  if (byId("note").hidden) notify(`New message in Chat from ${line.from === "owner" ? "the owner" : "another guest"}.`)
+  if (!byId("note").hidden) return
+  announcement = `New message in Chat from ${line.from === "owner" ? "the owner" : "another guest"}.`
+  notify(announcement)
 }
 
 function refusal(text: string): string {
@@ -74,7 +77,7 @@ export function setUpChat(): void {
   on("changed", () => setVisible("chat-form", !visit.isOver))
   onClick("chat", () => {
     if (!isOpen("chat-panel")) return
-    if (byId("note-text").textContent.startsWith("New message")) setVisible("note", false)
+    if (isNoteShown(announcement)) dismissNote()
     setUnread(0)
     scrollToEnd()
     field.focus()
