@@ -76,7 +76,6 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
     kind, _, reason = command.marker.partition(": ")
     assert kind in {"tested by", "not run"}, f"{name}: unknown marker"
     assert reason
-    assert kind == "not run" or reason.startswith("tests/")
     assert [path for path in re.findall(r"tests/[\w/]+\.py", reason) if not (ROOT / path).exists()] == []
     words = shlex.split(Template(command.text.replace("\\\n", " ")).substitute(EXAMPLES), comments=True)
     if "lucid-node" in words[:-1]:  # also after sudo, or as the image that podman runs

@@ -4,7 +4,7 @@ A `sh` block holds commands. A `console` block holds commands after a prompt, ea
 `bob$ ` runs a command as the user bob, who has a data directory of their own. In shown output, a line `...` stands for
 any number of lines. A comment on the line before a block changes how the block is tested:
 
-    <!-- tested by: tests/PATH.py -->    not run here, because the named test covers it
+    <!-- tested by: FILE[::TEST] -->     not run here, because the named test covers it
     <!-- not run: REASON -->             not run at all
     <!-- output varies -->               run, but its output depends on timing and is not compared
 """
