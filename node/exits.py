@@ -4,7 +4,7 @@ import errno
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from enum import StrEnum, auto
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, TypedDict
 
 from consensus.errors import LucidError
 
@@ -88,13 +88,21 @@ class ErrorId(StrEnum):
     BACKUP_NOT_FOUND = auto()
 
 
+class ErrorFields(TypedDict, total=False):
+    """An error as JSON."""
+
+    error: str
+    error_id: str
+    error_values: dict[str, object]
+
+
 class IdentifiedError(LucidError):
     """An error that code recognises by its identifier. Its message is for people, and may change.
 
     Without an identifier of its own, it has the identifier and the values of the error that it is raised from.
     """
 
-    def __init__(self, message: str = "", error_id: str | None = None, /, **values: str | int) -> None:
+    def __init__(self, message: str = "", error_id: str | None = None, /, **values: object) -> None:
         super().__init__(message)
         self._error_id = error_id
         self._values = values
@@ -105,26 +113,27 @@ class IdentifiedError(LucidError):
         return self._identity()[0]
 
     @property
-    def error_values(self) -> Mapping[str, str | int]:
+    def error_values(self) -> Mapping[str, object]:
         """The details that belong to the identifier, such as a limit."""
         return self._identity()[1]
 
-    def _identity(self) -> tuple[str | None, Mapping[str, str | int]]:
+    def _identity(self) -> tuple[str | None, Mapping[str, object]]:
         error: BaseException | None = self
         seen = list[BaseException]()  # `raise first from its_wrapper` closes a circle
         while error is not None and error not in seen:
             if isinstance(error, IdentifiedError) and error._error_id:
                 return error._error_id, error._values
-            if isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}:
+            if getattr(error, "errno", None) in {errno.ENOSPC, errno.EDQUOT}:
                 return ErrorId.DISK_FULL, {}
             seen.append(error)
             error = error.__cause__
         return None, {}
 
-    def fields(self) -> dict[str, object]:
+    def fields(self) -> ErrorFields:
         """Return the message, and the identifier and values if there are any, as JSON fields."""
-        identity = {"error_id": self.error_id, "error_values": self.error_values} if self.error_id else {}
-        return {"error": str(self), **identity}
+        if self.error_id is None:
+            return {"error": str(self)}
+        return {"error": str(self), "error_id": self.error_id, "error_values": dict(self.error_values)}
 
 
 class CommandError(IdentifiedError):
@@ -134,7 +143,7 @@ class CommandError(IdentifiedError):
 
     def to_json(self) -> dict[str, object]:
         """Return the fields and the exit code, which report this error to another process or to a script."""
-        return self.fields() | {"code": self.code}
+        return {**self.fields(), "code": self.code}
 
 
 class UsageError(CommandError):

@@ -16,6 +16,9 @@ from pipeline.proofs.manifest import Chunk, GapNote, Opening, Signed
 class NoSpaceError(LucidError):
     """The disk is full, or the quota for sealed chunks is exhausted. Free some space or raise the quota."""
 
+    errno: Final = errno.ENOSPC
+    """Gives it the same error identifier as the operating system's error."""
+
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 

@@ -14,11 +14,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final, TypedDict, Unpack
+from typing import Final, Unpack
 
 from node.control.client import ask
 from node.control.schema import json_as
-from node.exits import CommandError, IdentifiedError, UnavailableError, UsageError, explain_os_errors
+from node.exits import CommandError, ErrorFields, IdentifiedError, UnavailableError, UsageError, explain_os_errors
 from node.files.failures import reporting_failure
 from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
@@ -46,7 +46,7 @@ class Job:
     has_ended: bool = False
     error: str = ""
     error_id: str | None = None
-    error_values: Mapping[str, str | int] = field(default_factory=dict)
+    error_values: Mapping[str, object] = field(default_factory=dict)
     answers: bool = False
     is_ending: bool = False
     progress: str = ""
@@ -71,12 +71,11 @@ class Job:
         return IdentifiedError(self.error, self.error_id, **self.error_values)
 
 
-class JobOutcome(TypedDict, total=False):
+class JobOutcome(ErrorFields, total=False):
     """The fields that a job's process adds to its record."""
 
     session: str
     has_ended: bool
-    error: str
 
 
 class _JobRecord(JobOutcome):

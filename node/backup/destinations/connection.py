@@ -59,8 +59,10 @@ def create_directory(directory: Path) -> None:
             f"there is no directory {directory.parent}: connect its disk, or check the path", ErrorId.DIRECTORY_MISSING
         ) from None
     except OSError as error:
-        error_id = ErrorId.DIRECTORY_UNWRITABLE if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS} else None
-        raise UnavailableError(f"cannot create {directory}: {reason(error)}", error_id) from error
+        is_denied = error.errno in {errno.EACCES, errno.EPERM, errno.EROFS}
+        raise UnavailableError(
+            f"cannot create {directory}: {reason(error)}", ErrorId.DIRECTORY_UNWRITABLE if is_denied else None
+        ) from error
 
 
 def probe_destination(store: ObjectStore, *, append_only: bool) -> None:

@@ -91,7 +91,7 @@ def _account(text: str) -> str:
     try:
         return parse(text).hex() if text.startswith("T") else account(text)
     except argparse.ArgumentTypeError as error:
-        raise UsageError(str(error)) from None
+        raise UsageError(str(error)) from error
 
 
 def vote(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -144,7 +144,7 @@ def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
     try:
         coin, amount = withdrawal(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
-        raise UsageError(str(error)) from None
+        raise UsageError(str(error)) from error
     action = "send_trx" if coin == "trx" else "withdraw"
     return _confirm_and_send(
         args, home, console, action, f"{{amount}} {coin.upper()} will be sent to {to}.", amount, to

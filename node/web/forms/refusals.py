@@ -25,7 +25,7 @@ class Refusal:
     text: str
     fields: tuple[str, ...] = ()
     """The names that its field has in the forms in which it can occur."""
-    values: Mapping[str, str | int] = field(default_factory=dict)
+    values: Mapping[str, object] = field(default_factory=dict)
     detail: str = ""
     """The original message, if `text` is only a general sentence."""
 

@@ -20,7 +20,6 @@ from node.access.promotion import promote_guest
 from node.console import shell_word
 from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
-from node.request_fields import check_field
 from node.sharing.calls import DESKS
 from node.sharing.links.link import DeviceLink
 from node.sharing.policies.policy_file import read_policy
@@ -140,8 +139,10 @@ async def promote(request: Request, ask: DaemonClientDep, who: Authenticated, se
 
 def _parsed(name: str, text: str, parse: Callable[[str], _Value]) -> _Value:
     with about_field(name):
-        check_field(name, text, str, parse)
-    return parse(text)
+        try:
+            return parse(text)
+        except value_parsers.InvalidValueError as error:
+            raise UsageError(f"{name}: {error}") from error
 
 
 def _device_request(home: Home, sent: Mapping[str, str]) -> actions.DeviceRequest:

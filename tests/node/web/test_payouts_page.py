@@ -120,6 +120,8 @@ async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_pat
 
             await stage.faucet.execute(TrxTransfer(stage.faucet.address, PAID[0], 100 * TRX))
             await tab.show(f"{page.address}payouts")
+            await tab.send("/payouts/withdraw", to="TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6u", amount="12.5099")
+            await tab.says("This address contains a typo: its checksum is wrong")
             await tab.send("/payouts/withdraw", to=format_address(ELSEWHERE), amount="12.5099")
             await tab.says("Withdraw 12.509900 USDT?")
             await tab.send("/payouts/withdraw/yes", code=new_code(home, secret))

@@ -7,9 +7,13 @@ from pathlib import Path
 import pytest
 
 from node.home.data_directory import Home
+from node.jobs.requests import job_request
+from node.tron.addresses import parse_recipient
+from node.web.accounts import Scope
+from node.web.forms.wordings import WORDINGS
 from node.web.middleware import BODY_BYTES_MAX
 from tests.node.web.test_accounts import new_code
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.test_app import bearer, served, signed_in
 from tests.node.web.test_settings_pages import PHRASE, Operator, ann
 
 __all__ = ["ann"]
@@ -43,6 +47,58 @@ async def test_the_reason_is_beside_its_field_in_the_readers_language(
     before = page.partition(f'id="refusal-{field}"')[0]
     if before.count("<details") > before.count("</details>"):
         assert " open>" in before.rpartition('<details class="fold')[2].partition("<summary")[0]
+
+
+async def test_forms_show_the_wording_of_the_identifier(ann: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def start_job(request):
+        return job_request(request.args)
+
+    async def tron_order(request):
+        return parse_recipient(request.args["to"])
+
+    monkeypatch.setenv("DISPLAY", ":987")
+    monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
+    ann.node.control.add("start_job", start_job)
+    ann.node.control.add("tron_order", tron_order)
+    wrong = []
+    for path, fields, error_id in (
+        ("/payouts/withdraw", {"to": "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6u"}, "address_checksum"),
+        ("/payouts/withdraw", {"to": "TR7NHqje"}, "tron_address_invalid"),
+        ("/policies", {"name": "office", "longest": "soon"}, "duration_invalid"),
+        ("/access/add", {"name": "Laptop", "desktop": "login", "lasts": "soon"}, "duration_invalid"),
+        ("/join", {"invitation": "lucid-join:typo", "gb": "7"}, "invitation_invalid"),
+        ("/join", {"gb": "7"}, "network_missing"),
+        ("/settings/accounts", {"name": "ann"}, "name_taken"),
+        ("/settings/accounts", {"name": "contains a typo"}, "name_invalid"),
+        ("/settings/accounts", {"name": "bob", "passphrase": "a", "again": "a"}, "passphrase_too_short"),
+        ("/settings/accounts", {"name": "bob", "passphrase": PHRASE, "again": "a"}, "passphrases_differ"),
+        ("/settings", {"section": "keeping", "retention": "90d", "version": "old"}, "settings_changed"),
+        ("/settings/backups", {"to": f"{ann.home.path}/backup"}, "inside_data_directory"),
+        ("/settings/backups", {"to": f"{ann.home.path.parent}/disk/backup"}, "directory_missing"),
+        ("/remote/record", {"area": "monitor"}, "monitor_name_missing"),
+        ("/remote/record", {"area": "window"}, "window_name_missing"),
+        ("/remote/record", {"area": "screen", "area_name": "1"}, "area_missing"),
+        ("/remote/record", {"label": "a" * 5000}, "text_too_long"),
+        ("/remote/record", {"label": "a\x07b"}, "text_has_controls"),
+        ("/remote/share", {"area": "screen", "audit_files": "on"}, "fresh_desktop_required"),
+        ("/remote/connect", {"invitation": "lucid-visit:typo"}, "invitation_invalid"),
+    ):
+        _, page = await ann.post(path, fields)
+        shown = re.findall('(?s)class="refusal[^>]*>(.*?)</div>', page)
+        if not re.search(WORDINGS[error_id][1].format(count=r"\d+"), "".join(shown)):
+            wrong.append((path, error_id, shown))
+    assert wrong == []
+
+
+async def test_the_api_reports_identifier_and_values(tmp_path: Path) -> None:
+    async with served(tmp_path) as (client, accounts, _):
+        headers = bearer(accounts, Scope.READ_SESSIONS)
+        for path, error_id, values in (
+            ("/api/v1/log", "scope_missing", {"scope": "read:log"}),
+            ("/api/v1/sessions?limit=many", "invalid_field", {"field": "limit"}),
+        ):
+            body = (await client.get(path, headers=headers)).json()
+            assert (body["error_id"], body["error_values"]) == (error_id, values)
 
 
 async def test_a_confirmation_can_be_sent_again_after_a_wrong_code(ann: Operator) -> None:
