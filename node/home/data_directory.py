@@ -1,6 +1,6 @@
 """The data directory of a node: its layout, its version and its settings file.
 
-Only this module knows the paths inside a data directory, and only this module reads environment variables.
+Only this module knows the paths inside a data directory.
 """
 
 import os

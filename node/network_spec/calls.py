@@ -180,7 +180,7 @@ CREATE_NETWORK: Final = DaemonCall(
     "create_network",
     CreateNetworkArguments,
     NoFields,
-    "Create a network with this node as its founder, and join it permanently.",
+    "Create a network with this node as its founder, and join it.",
     details="Refused if the node has a network. The daemon then restarts.",
 )
 

@@ -1,7 +1,7 @@
 """An S3 bucket as a destination, reached through tor or on this machine; each object takes one request.
 
 A call returns only when the server has confirmed it the way S3 does. Transient failures are retried, and redirects are
-followed where that is safe (node/backup/s3_address). Callers still authenticate what they read.
+followed where that is safe (node/objectstore/s3_address). Callers still authenticate what they read.
 """
 
 import time

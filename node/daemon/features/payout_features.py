@@ -41,7 +41,7 @@ from node.payouts.tron_check_api import register_tron_check
 from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.transport_setup import tron_of
-from node.tron.outbox import POLL_S as TRON_LOOK_S
+from node.tron.outbox import POLL_S as TRON_POLL_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron
 
@@ -53,7 +53,7 @@ class TronFeature:
     """The TRON client and its outbox of transactions."""
 
     def __init__(self, context: DaemonContext, client: Tron) -> None:
-        interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
+        interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_POLL_S
         self.client = client
         self.interval_s = interval_s
         payouts = payouts_of(context.terms)

@@ -4,7 +4,7 @@
                              └─ without a daemon: the store is opened for this one commit ─────┘
 
 This lets recorders and commands run side by side, and the daemon start and stop meanwhile. A failed write is retried
-briefly. After that the record is queued next to the journals (node/sessions/waiting) and recording continues. Queued
+briefly. After that the record is queued next to the journals (see `spool`) and recording continues. Queued
 records are retried, in order, before the next record. A record that was stored but not acknowledged is sent again;
 writing the same bytes to the same key succeeds.
 """
