@@ -35,6 +35,7 @@ def permissions(home: Home) -> Iterator[Finding]:
     if (closed := ownership.find_inaccessible(home.path, whole=True)) is not None:
         yield Finding("file.foreign", ownership.ownership_message(home.path, closed), stops=True)
         return
+    yield from _unreadable(home)
     for path in (home.vault, home.tpm, home.onion, home.control):  # secrets and the control socket
         with suppress(FileNotFoundError):
             status = path.lstat()
@@ -45,6 +46,15 @@ def permissions(home: Home) -> Iterator[Finding]:
                 )
             elif status.st_mode & 0o077:
                 yield Finding("file.open", f"other users can access {path}: run chmod 600 {shell_word(path)}")
+
+
+def _unreadable(home: Home) -> Iterator[Finding]:
+    """Name what the owner may not read. The files on the devices' desktops are their users' concern."""
+    paths = [path for path in ownership.unreadable_paths(home.path) if home.access_desktops not in path.parents]
+    if paths:
+        others = f" and {len(paths) - 1} more" if paths[1:] else ""
+        remedy = f"run `chmod -R u+rwX {shell_word(os.path.commonpath(paths))}`"
+        yield Finding("file.damaged", f"{paths[0]}{others} cannot be read (permission denied): {remedy}")
 
 
 def readonly(home: Home) -> Iterator[Finding]:

@@ -113,6 +113,13 @@ def find_inaccessible(home: Path, *, whole: bool = False) -> Path | None:
     return None
 
 
+def unreadable_paths(home: Path) -> Iterator[Path]:
+    """Yield the paths in the data directory that this user may not read."""
+    for path in _entries(home, 99):
+        if not os.access(path, os.R_OK, effective_ids=True) and os.path.lexists(path):
+            yield path
+
+
 def _entries(path: Path, depth: int) -> Iterator[Path]:
     """Yield a path and its descendants down to `depth` levels. Unreadable directories are treated as empty."""
     yield path
