@@ -57,7 +57,7 @@ VOTING_KEYS: Final = StateFile(
     _check_length,
     OnDamage.REFUSE,
     "this node cannot use its voting keys",
-    "run `rm {file}`, and the node will register again",
+    "unless the vault is that of another identity, run `rm {file}`, and the node will register again",
 )
 
 

@@ -17,6 +17,7 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.cli import main
 from node.daemon.wiring import Daemon, build
+from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.libp2p.swarm import Libp2pSwarm
@@ -142,3 +143,19 @@ def test_node_that_never_rotated_stores_only_its_seed_and_keeps_its_age(tmp_path
     assert onion_keys(home) == replace(keys, next=bytes(32))
     assert onion_since(home, onion_keys(home)) == made
     assert home.onion.stat().st_mode & 0o777 == 0o600
+
+
+async def test_failed_scheduled_rotation_is_reported_until_it_succeeds(network, monkeypatch):
+    def refuse(_keys):
+        raise OSError("the disk is full")
+
+    secrets = Secrets.generate()
+    root = network.home(secrets).path
+    async with network.onion_node(secrets, days=30) as (_, onion):
+        with monkeypatch.context() as patch:
+            patch.setattr(onion, "_save", refuse)
+            network.later_ms = 31 * DAY_MS
+            onion.recheck()
+            await until(lambda: "onion" in load_failures(root))
+        onion.recheck()
+        await until(lambda: onion.keys.seq == 1 and "onion" not in load_failures(root))

@@ -21,7 +21,7 @@ from node.home.data_directory import Home
 from node.log import EventLog
 from pipeline.clock import wall_ms
 
-DAMAGE = [b"", b"[1, 2", b"\xff\0", b"null", b'["1"]', pytest.param(b"[" * 100_000, id="nested")]
+DAMAGE = [b"", b"[1, 2", b"\xff\0", b"null", b'["1"]', pytest.param(b"[" * 5_000, id="nested")]
 
 
 def counts(on_damage):

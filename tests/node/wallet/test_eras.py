@@ -100,7 +100,7 @@ def test_random_keys_of_earlier_release_work_and_export_until_retired(tmp_path: 
 
 def test_foreign_or_damaged_key_file_is_reported(tmp_path: Path) -> None:
     EraKeyFiles(tmp_path, ME, NETWORK)
-    with pytest.raises(UnavailableError, match="is damaged, or belongs to another identity"):
+    with pytest.raises(UnavailableError, match="is damaged, so this node cannot use its voting keys"):
         EraKeyFiles(tmp_path, OTHER, NETWORK)
     (tmp_path / "1").write_bytes(b"short")
     with pytest.raises(UnavailableError, match="1 is damaged"):
