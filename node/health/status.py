@@ -346,7 +346,11 @@ def _store_status(home: Home) -> _StoreStatus:
         }
     with open_for_reading(home.records) as reader:
         files, count = orphan_totals(reader)
-        behind, (store, free) = is_behind(reader.get, home.redo), reader.file_usage()
+        store, free = reader.file_usage()
+        try:
+            behind = is_behind(reader.get, home.redo)
+        except OSError:
+            behind = True  # it may be, and `recover` and `doctor` name the unreadable log
         chain = home.chain / DATA
         return {
             "records_behind": behind,

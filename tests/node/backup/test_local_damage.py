@@ -72,9 +72,10 @@ def test_scrub_finds_and_rewrites_a_lost_redo_log(machine, damage):
     assert machine.plays(session)
 
 
-def test_backup_continues_without_a_readable_redo_log(machine, monkeypatch):
+def test_status_and_backup_continue_without_a_readable_redo_log(machine, monkeypatch):
     session = machine.record()
     deny(monkeypatch, "open", machine.home.redo)
+    assert machine.run("status").result["records_behind"]
     assert machine.backup().code == 1
     assert machine.restore("restored")[1].plays(session)
 
