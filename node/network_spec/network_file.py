@@ -32,7 +32,6 @@ from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
 from node.pasted_text import decode_base32, decode_code, has_prefix
-from node.value_parsers import line
 from pipeline.proofs.manifest import Signed
 
 if TYPE_CHECKING:
@@ -511,7 +510,7 @@ def read_file(text: str) -> Signed:
     if len(text) > FILE_BYTES_MAX:
         raise MalformedError(f"a network file has {FILE_BYTES_MAX} bytes at most")
     # Accept text copied from an email: quoted, surrounded by other text, and with comments wrapped over two lines.
-    rows = [(row if row.isascii() else line(row)).strip("> \t") for row in text.splitlines()]
+    rows = [row.replace("\u00a0", " ").encode("ascii", "ignore").decode().strip("> \t") for row in text.splitlines()]
     start = next((at for at, row in enumerate(rows) if row in _HEADERS.values()), None)
     if start is None and has_prefix(QR_PREFIX, text):
         return unpack(Signed, decode_code(QR_PREFIX, text, FILE_BYTES_MAX))

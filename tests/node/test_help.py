@@ -90,7 +90,7 @@ def test_only_commands_that_change_the_system_keep_running_as_root() -> None:
 @pytest.mark.component
 @pytest.mark.parametrize(
     ("words", "modules"),
-    [("--help", []), ("sessions --help", ["library", "library.session_filters", "library.sessions"])],
+    [("--help", []), ("sessions --help", ["date_options", "library", "library.session_filters", "library.sessions"])],
 )
 def test_only_the_invoked_command_module_is_imported(words: str, modules: list[str]) -> None:
     probe = (
