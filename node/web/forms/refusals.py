@@ -27,12 +27,9 @@ class Refusal:
     """The names that its field has in the forms in which it can occur."""
     values: Mapping[str, object] = field(default_factory=dict)
     detail: str = ""
-    """The original message, if `text` is only a general sentence."""
-
-    @property
-    def is_technical(self) -> bool:
-        """Whether the detail belongs in a fold."""
-        return _TECHNICAL.search(self.detail) is not None
+    """The original message, if it says more than `text`."""
+    is_technical: bool = False
+    """Whether the detail belongs in a fold."""
 
 
 class FieldError(UsageError):
@@ -70,14 +67,16 @@ def refusal_of(error: Exception, fields: tuple[str, ...] = ()) -> Refusal:
         usual_fields, text = wording
         # Only the message says which disk is full, and what was left unfinished.
         detail = str(error) if error.error_id == ErrorId.DISK_FULL else ""
-        return Refusal(text, fields or tuple(usual_fields.split()), error.error_values, detail)
+        return Refusal(
+            text, fields or tuple(usual_fields.split()), error.error_values, detail, is_technical=bool(detail)
+        )
     return untranslated(str(error), fields)
 
 
 def untranslated(message: str, fields: tuple[str, ...] = ()) -> Refusal:
     """Return a general sentence with an English message as its detail."""
     general = translatable("This value is not accepted.") if fields else translatable("That did not work.")
-    return Refusal(general, fields, detail=message)
+    return Refusal(general, fields, detail=message, is_technical=_TECHNICAL.search(message) is not None)
 
 
 def refusals_of(error: CommandError) -> tuple[Refusal, ...]:
