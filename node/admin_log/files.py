@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from consensus.ids import NO_NETWORK
 from consensus.signing import KeyPair, verify
 from node.admin_log.entries import START_HASH, AdminEntry, decode_entry
+from node.console import shell_word
 
 _SEGMENT: Final = re.compile(r"[0-9]{12,}\.jsonl")
 _LATEST: Final = re.compile(rb"([0-9]{1,18} [0-9a-f]{64}) ([0-9a-f]{64}) ([0-9a-f]{128})\n")
@@ -51,6 +52,12 @@ class LogFiles:
         self.folder = folder
         self.latest_file = folder / "latest"
         self.entries_folder = folder / "entries"
+
+    @property
+    def remedy(self) -> str:
+        """What to do about damage. The damaged log is kept, because it may be evidence."""
+        command = f"mv -T --backup=numbered {shell_word(self.folder)} {shell_word(f'{self.folder}.damaged')}"
+        return f"`lucid-node verify log` lists its faults; to start a new log, stop the node and run `{command}`"
 
     def segment_for(self, seq: int) -> Path:
         """Return the path of a segment that starts with this entry."""

@@ -249,4 +249,4 @@ def check_admin_log(home: Home) -> Iterator[Finding]:
     files = LogFiles(home.admin_log)
     if (problem := files.truncation(None)) is not None:
         problem += f"; {files.latest_file} must match {files.entries_folder}"
-        yield Finding("log.damaged", f"the administrative log is damaged ({problem}): run `lucid-node verify log`")
+        yield Finding("log.damaged", f"the administrative log is damaged ({problem}): {files.remedy}")

@@ -3,6 +3,7 @@
 import argparse
 from typing import Final
 
+from node.admin_log.files import LogFiles
 from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_count, size
 from node.exits import DONE, NO, UNAVAILABLE
@@ -20,7 +21,6 @@ _ADVICE: Final = {
     parts.SEARCH_INDEX: "`lucid-node scrub` removes the damaged parts of the search index.",
     parts.VAULT: f"{VAULT_REMEDY}.",
     parts.REDO_LOG: "`lucid-node scrub` writes the redo log again if the node is stopped and the records are intact.",
-    parts.ADMIN_LOG: "The log is never rewritten: `lucid-node verify log` lists all its faults.",
 }
 _FROM_BACKUP: Final = "To get intact records, run `lucid-node backup restore DIR`."
 
@@ -64,7 +64,8 @@ def _print(result: ScrubResult, home: Home, console: Console) -> None:
     console.say(f"{format_count(result.chunks, 'chunk')}, {size(result.size)}: {verdict}.")
     for warning in result.warnings:
         console.warn(warning)
-    for advice in dict.fromkeys(_ADVICE.get(item.part, _FROM_BACKUP) for item in result.faults):
+    remedies = _ADVICE | {parts.ADMIN_LOG: f"The log is never rewritten: {LogFiles(home.admin_log).remedy}."}
+    for advice in dict.fromkeys(remedies.get(item.part, _FROM_BACKUP) for item in result.faults):
         console.say(advice)
     if result.unreached:
         console.say(
