@@ -46,7 +46,7 @@ from consensus.blocks.voter_changes import is_safe_change, sponsor_of
 from consensus.encoding import MalformedError, Value, decode
 from consensus.errors import LucidError
 from consensus.history.assumptions import Term, assumptions, fewest_liars, liars_needed
-from consensus.history.statements import Claim
+from consensus.history.statements import FinalityClaim
 from consensus.ids import Digest, Network, NodeId
 from consensus.params import ERA_LOT, RULES_1, RULES_2, SMALL
 from consensus.records import Added, Between, Most, Size, unpack
@@ -64,10 +64,10 @@ HEADERS_MAX: Final = 1 << 19
 VOTER_BYTES: Final = 64
 SIGNATURE_BYTES: Final = 64
 
-HEADER_ALONE: Final = Claim.HEADER_ALONE.state()
-FROM_GENESIS: Final = Claim.FROM_GENESIS.state()
+HEADER_ALONE: Final = FinalityClaim.HEADER_ALONE.state()
+FROM_GENESIS: Final = FinalityClaim.FROM_GENESIS.state()
 """The guarantee of a proof that starts at the genesis (docs/internals/protocol.md §9)."""
-FROM_FOUNDERS: Final = Claim.FROM_FOUNDERS.state()
+FROM_FOUNDERS: Final = FinalityClaim.FROM_FOUNDERS.state()
 """The same for a proof that reaches rules 2, under which the first founder has no special role."""
 
 
@@ -384,25 +384,28 @@ def _verdict(
     if is_genesis:
         proven = [FROM_FOUNDERS if assumed else FROM_GENESIS]
     elif not counts:
-        proven = [Claim.TRUSTED_HISTORY.state(trust.hour)]
+        proven = [FinalityClaim.TRUSTED_HISTORY.state(trust.hour)]
     else:
-        proven = [Claim.FROM_CHECKPOINT.state(trust.hour)]
+        proven = [FinalityClaim.FROM_CHECKPOINT.state(trust.hour)]
     not_proven = [HEADER_ALONE]
     if counts:
         (first, of, _), (second, _, _) = counts[-2:]
-        proven += [Claim.HAND_OVERS.state(len(proof.hand_overs)), Claim.FINAL.state(final.hour, first, second, of)]
-        not_proven.append(Claim.KEYS_ERASED.state())
-    proven.append(Claim.HEADERS.state(header.slot, len(proof.headers)))
+        proven += [
+            FinalityClaim.HAND_OVERS.state(len(proof.hand_overs)),
+            FinalityClaim.FINAL.state(final.hour, first, second, of),
+        ]
+        not_proven.append(FinalityClaim.KEYS_ERASED.state())
+    proven.append(FinalityClaim.HEADERS.state(header.slot, len(proof.headers)))
     earlier = [count for count in counts if count.rules == RULES_1]
     large = [count for count in earlier if count.of >= SMALL]
     if large:
         votes, of, _ = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
-        not_proven.append(Claim.ACTIVE_VOTERS.state(votes, of))
+        not_proven.append(FinalityClaim.ACTIVE_VOTERS.state(votes, of))
         if all(3 * count.votes > 2 * count.of for count in counts):
-            proven.append(Claim.TWO_THIRDS.state())
+            proven.append(FinalityClaim.TWO_THIRDS.state())
     is_small = len(large) < len(earlier)
     if is_small:
-        not_proven.append(Claim.SERVER_DECIDES.state())
+        not_proven.append(FinalityClaim.SERVER_DECIDES.state())
     kind: Literal["genesis", "checkpoint", "server"] = "genesis" if is_genesis else "checkpoint"
     return ChainVerdict(
         trust="server" if is_small else kind,

@@ -7,11 +7,11 @@ class Statement(str):
     """A claim's text. It keeps the claim and its numbers, so that it can be reworded without being parsed."""
 
     __slots__ = ("claim", "numbers")
-    claim: "Claim"
+    claim: "FinalityClaim"
     numbers: tuple[int, ...]
 
 
-class Claim(Enum):
+class FinalityClaim(Enum):
     """A kind of statement."""
 
     FROM_GENESIS = "a history in which the genesis Server and its successors were honest contains this anchor"

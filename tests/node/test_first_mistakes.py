@@ -6,7 +6,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from consensus.history.statements import Claim
+from consensus.history.statements import FinalityClaim
 from node.cli import main
 from node.commands.library.finality_text import plain_statement
 from node.home.data_directory import Home
@@ -155,7 +155,7 @@ def test_verify_explains_how_to_get_missing_chunks(recorded, home, capsys):
 
 
 def test_finality_statements_are_reworded_with_their_numbers():
-    for claim in Claim:
+    for claim in FinalityClaim:
         statement = claim.state(11, 12, 13, 14)
         plain = plain_statement(statement, "this checkpoint")
         assert plain != statement

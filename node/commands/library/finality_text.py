@@ -5,35 +5,35 @@ The statements themselves are fixed by the protocol's test vectors and appear un
 
 from typing import Final
 
-from consensus.history.statements import Claim, Statement
+from consensus.history.statements import FinalityClaim, Statement
 
 _WORDING: Final = {
-    Claim.FROM_GENESIS: (
+    FinalityClaim.FROM_GENESIS: (
         "that the chain contains {subject}, provided that the network's founding server and its successors were honest"
     ),
-    Claim.FROM_FOUNDERS: ("that the final chain contains {subject}, unless its voters signed a second history"),
-    Claim.TRUSTED_HISTORY: ("that the chain up to the trusted checkpoint of epoch {0} contains {subject}"),
-    Claim.FROM_CHECKPOINT: (
+    FinalityClaim.FROM_FOUNDERS: ("that the final chain contains {subject}, unless its voters signed a second history"),
+    FinalityClaim.TRUSTED_HISTORY: ("that the chain up to the trusted checkpoint of epoch {0} contains {subject}"),
+    FinalityClaim.FROM_CHECKPOINT: (
         "that the chain contains {subject}, provided that the voters of the trusted checkpoint of epoch {0} and their "
         "successors were honest"
     ),
-    Claim.HAND_OVERS: (
+    FinalityClaim.HAND_OVERS: (
         "that the voters who confirmed it derive their voting rights from the trusted voters (handovers between: {0})"
     ),
-    Claim.FINAL: (
+    FinalityClaim.FINAL: (
         "that the checkpoint of epoch {0} is final: of {3} voters, {1} confirmed it in the first round and {2} in the "
         "second"
     ),
-    Claim.HEADERS: ("that an unbroken sequence of blocks leads from slot {0} to that checkpoint (blocks: {1})"),
-    Claim.TWO_THIRDS: (
+    FinalityClaim.HEADERS: ("that an unbroken sequence of blocks leads from slot {0} to that checkpoint (blocks: {1})"),
+    FinalityClaim.TWO_THIRDS: (
         "that more than two thirds of all voters agreed in every round, and therefore also of the active voters"
     ),
-    Claim.HEADER_ALONE: "the content of the block: only its header was checked",
-    Claim.KEYS_ERASED: (
+    FinalityClaim.HEADER_ALONE: "the content of the block: only its header was checked",
+    FinalityClaim.KEYS_ERASED: (
         "that old voting keys were erased: anyone who has the keys of a past quorum could forge a different chain"
     ),
-    Claim.ACTIVE_VOTERS: ("which voters were active or had been expelled: at least {0} of all {1} agreed"),
-    Claim.SERVER_DECIDES: (
+    FinalityClaim.ACTIVE_VOTERS: ("which voters were active or had been expelled: at least {0} of all {1} agreed"),
+    FinalityClaim.SERVER_DECIDES: (
         "that the fallback proposer did not also sign a different chain: with fewer than seven voters, its vote decides"
     ),
 }
