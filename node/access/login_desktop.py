@@ -22,8 +22,16 @@ SESSION_VARIABLES: Final = (
 )
 NOBODY_LOGGED_IN: Final = "nobody is logged in at this machine's desktop"
 _LOCAL_DISPLAY: Final = re.compile(r":(\d+)(?:\.\d+)?")
+
+
+def _parse_token(data: bytes) -> str:
+    if not data or b"\0" in data:
+        raise ValueError("no portal issues such a token")
+    return data.decode()
+
+
 PORTAL_CONSENT: Final = StateFile(
-    "portal/*.token", bytes.decode, OnDamage.REBUILD, "the desktop asks for your consent again"
+    "portal/*.token", _parse_token, OnDamage.REBUILD, "the desktop asks for your consent again"
 )
 
 

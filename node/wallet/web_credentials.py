@@ -62,7 +62,11 @@ WEB_CREDENTIALS: Final = {
     ),
     "links": StateFile("web/links/*", _with_fields("role", "until"), OnDamage.IGNORE, "one sign-in link is refused"),
     "local": StateFile(
-        "web/local/account", _with_fields("name"), OnDamage.IGNORE, "the launcher signs in without an account"
+        "web/local/account",
+        _with_fields("name"),
+        OnDamage.IGNORE,
+        "the launcher cannot sign in",
+        "run `rm {file}`, after which it signs in as an operator without an account",
     ),
     "logins": StateFile("web/logins/*", _parse_login, OnDamage.IGNORE, "one browser must sign in again"),
     "proofs": StateFile(

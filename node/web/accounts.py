@@ -138,7 +138,7 @@ class Accounts:
     def new_recovery_codes(self, name: str) -> list[str]:
         """Replace an account's recovery codes. Each stands in for one TOTP code at sign-in. Raises UsageError."""
         name = _validate_name(name)
-        if WEB_CREDENTIALS["accounts"].read_strictly(self._folder / "accounts" / name) is None:
+        if self._read_strictly("accounts", name) is None:
             raise UsageError(_no_account(name))
         self._check_readable("recovery")
         self._forget("recovery", name)
@@ -188,9 +188,12 @@ class Accounts:
         self._write("local", "account", {"name": _validate_name(name)})
 
     def create_local_link(self) -> str:
-        """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name."""
+        """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name.
+
+        Raises DamagedFileError, so that damage does not turn an account into that operator.
+        """
         link = StoredCredential(role="operator", until=self._now() + LINK_S)
-        if (local := self._read("local", "account")) and self._read("accounts", local["name"]):
+        if (local := self._read_strictly("local", "account")) and self._read_strictly("accounts", local["name"]):
             link["name"] = local["name"]
         return self._issue("links", link)
 
@@ -382,6 +385,9 @@ class Accounts:
 
     def _read(self, kind: str, key: str) -> StoredCredential | None:
         return WEB_CREDENTIALS[kind].read(self._folder / kind / key)
+
+    def _read_strictly(self, kind: str, key: str) -> StoredCredential | None:
+        return WEB_CREDENTIALS[kind].read_strictly(self._folder / kind / key)
 
     def _entries(self, kind: str) -> Iterator[tuple[str, StoredCredential]]:
         """Yield the key and content of each intact entry."""

@@ -76,7 +76,8 @@ def test_damaged_files_are_named_and_affect_no_other(home, accounts, content, ca
     for role, scopes in ROLES.items():
         assert accounts.visitor(accounts.redeem_link(accounts.create_link(role))).scopes == scopes
         assert accounts.program(accounts.issue_token(role, scopes)).scopes == scopes
-    assert accounts.redeem_link(accounts.create_local_link())
+    with pytest.raises(DamagedFileError):
+        accounts.create_local_link()
     assert accounts.sign_in("ann", PASSPHRASE, accounts.new_recovery_codes("ann")[0])
     assert accounts.session_of_link(accounts.link_proof("ab")) == "ab"
     assert stored_jobs(home.jobs) == []
@@ -92,8 +93,10 @@ def test_damaged_operator_cannot_be_replaced_without_a_code(home, accounts):
     file = home.web / "accounts" / "ann"
     file.write_text(file.read_text().replace("operator", "operatos"))
     assert accounts.visitor(login) is None
-    with pytest.raises(DamagedFileError):
-        accounts.operators()
+    accounts.set_local_account("ann")
+    for action in (accounts.operators, accounts.create_local_link):
+        with pytest.raises(DamagedFileError):
+            action()
     accounts.remove("ann")
     assert accounts.operators() == []
 
