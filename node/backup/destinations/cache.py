@@ -170,7 +170,7 @@ class DestinationCache:
 
     def cached_snapshots(self) -> set[str]:
         """Return the names of the snapshots that were at the destination after the last run."""
-        return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
+        return {file.name.replace("-", "/") for file in _snapshot_files(self._folder)}
 
     def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
@@ -226,7 +226,7 @@ class DestinationCache:
 
 def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
-    snapshots = filter(None, map(CACHED_SNAPSHOT.read, _folder(directory, title).glob(COPIES)))
+    snapshots = filter(None, map(CACHED_SNAPSHOT.read, _snapshot_files(_folder(directory, title))))
     return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
 
 
@@ -260,6 +260,12 @@ def _save_entry(kind: StateFile[dict[str, Entry]], file: Path, title: str, entry
     with reporting_failure(file.parent.parent, f"backup-{file.name}", f"the destination {title} cannot be remembered"):
         if table.get(location_of(title)) != entry:
             _replace(file, json.dumps(table | {location_of(title): entry}).encode())
+
+
+def _snapshot_files(folder: Path) -> list[Path]:
+    with suppress(OSError):  # the destination has the snapshots too, and `doctor` names the directory
+        return list(folder.glob(f"[0-9a-f]{COPIES}"))
+    return []
 
 
 def _folder(directory: Path, title: str) -> Path:
