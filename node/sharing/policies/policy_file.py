@@ -29,6 +29,9 @@ from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 from pipeline.proofs.rights import RIGHT_NAMES
 
 TEXT_BYTES_MAX: Final = 1 << 17
+FIRST_LINE: Final = "# Start of the policy."
+LAST_LINE: Final = "# End of the policy."
+"""These enclose a policy that the web UI saves. Without them, a truncated one would be valid and allow more."""
 _ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
 _OPEN_WHEN_EMPTY: Final = {
     # In the signed record an empty list means "no restriction", the opposite of how it reads.
@@ -76,6 +79,8 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         table = settings(text)
     except (ValueError, InvalidValueError) as error:
         raise UsageError(f"{name}: {error}") from error
+    if text and FIRST_LINE.startswith(text[: len(FIRST_LINE)]) and LAST_LINE not in text:
+        raise UsageError(f"{name}: the policy is incomplete: restore its end, including the line “{LAST_LINE}”")
     values = dict[str, Any]()
     wrong = list[PolicyFault]()
     for heading, of in table.items():

@@ -19,7 +19,7 @@ from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import newest
 from node.sharing.files.filenames import clean
 from node.sharing.policies.policy import describe_policy
-from node.sharing.policies.policy_file import InvalidPolicyError, parse_policy, read_policy
+from node.sharing.policies.policy_file import FIRST_LINE, LAST_LINE, InvalidPolicyError, parse_policy, read_policy
 from node.store.reading import Reader, has_store
 from node.value_parsers import line
 from node.web.accounts import Scope
@@ -142,7 +142,7 @@ def _form_to_toml(sent: Mapping[str, str]) -> str:
                 yield f"\n[{section}]"
                 yield from (f"{name} = {json.dumps(text, ensure_ascii=False)}" for name, text in given.items())
 
-    return "\n".join([*rows(), ""])
+    return "\n".join([FIRST_LINE, *rows(), LAST_LINE, ""])
 
 
 def save_policy(home: Home, sent: Mapping[str, str]) -> None:
