@@ -254,8 +254,8 @@ def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
         try:
             with open(files.path(chunk.file), "rb", buffering=0) as file:
                 length = os.fstat(file.fileno()).st_size
-                if length > READ_BYTES_MAX:
-                    return memoryview(b"")  # too large for a valid chunk: report a fault without reading it
+                if not 0 < length <= READ_BYTES_MAX:
+                    return memoryview(b"")  # no valid chunk has this size: report a fault without reading it
                 if len(getattr(local, "buffer", b"")) < length:
                     local.buffer = bytearray(length)
                 view = memoryview(local.buffer)[:length]
