@@ -39,7 +39,7 @@ from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES
 from node.sharing.policies.policy_file import SAVED_POLICY
 from node.sharing.reconnect_grants import GRANT
-from node.transport_setup import ONION_KEYS, ONION_SEED
+from node.transport_setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.wallet.eras import VOTING_KEYS
 from node.wallet.passphrases import NODE_ID
@@ -59,6 +59,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     DESTINATION_IDS,
     DESTINATION_NOTE,
     DUE_PERIODS,
+    EXTRA_TORRC,
     FAILED_CHECKS,
     FAILURE,
     FORMER_NETWORK,

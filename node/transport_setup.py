@@ -153,15 +153,21 @@ def tor_mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor |
     return ManagedTor(home.tor, torrc, config.tor_bridges, config.tor_proxy)
 
 
+def _parse_torrc(data: bytes) -> str:
+    text = data.decode(errors="replace").replace("\r\n", "\n")
+    if any(letter < " " and not letter.isspace() for letter in text):
+        raise ValueError("the file is not text")
+    return text
+
+
+EXTRA_TORRC: Final = StateFile(
+    "torrc", _parse_torrc, OnDamage.REFUSE, "tor cannot start", "run `rm {file}`, and write your options to it again"
+)
+
+
 def read_extra_torrc(home: Home) -> str:
     """Return the contents of HOME/torrc, or "" if it does not exist. Raises UnavailableError."""
-    file = home.torrc
-    try:
-        return file.read_text(errors="replace", encoding="utf-8")
-    except FileNotFoundError:
-        return ""
-    except OSError as error:
-        raise UnavailableError(f"{file} cannot be read: {error.strerror}") from error
+    return EXTRA_TORRC.read(home.torrc) or ""
 
 
 def _endpoint(setting: str, text: str) -> Endpoint:

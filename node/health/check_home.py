@@ -5,6 +5,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
+from consensus.encoding import MalformedError
 from consensus.records import unpack
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
@@ -35,6 +36,7 @@ from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.store import redofile
+from node.store.chunks.files import file_size
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind
 from node.store.reading import StoreDamagedError, has_store, read_only
@@ -83,11 +85,11 @@ def check_state_files(home: Home) -> Iterator[Finding]:
 
 def _missing_files(home: Home) -> Iterator[Finding]:
     """Name the files that must have been removed, and without which the node would silently do less."""
-    if home.vault.exists() and home.version.exists() and not home.settings.exists():
+    if home.vault.exists() and home.version.exists() and not file_size(home.settings):
         yield Finding(
             "file.damaged",
-            f"{home.settings} is missing, so all settings have their defaults, including backups and alerts: "
-            f"restore it, or accept that with `touch {shell_word(home.settings)}`",
+            f"{home.settings} is missing or empty, so all settings have their defaults, including backups and alerts: "
+            f"restore it, or accept that with `echo '# defaults' > {shell_word(home.settings)}`",
         )
     if not home.next_network.exists() and not home.network.exists() and has_store(home.chain):
         remedy = NETWORK.remedy.format(file=shell_word(home.network))
@@ -106,11 +108,18 @@ def vault_file(home: Home) -> Iterator[Finding]:
         needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
         advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
-        yield Finding("vault.missing", home.interrupted_restore() or f"there is no key vault: {advice}", stops=True)
+        if home.redo.exists():  # new keys would decrypt none of its sessions
+            advice = "restore it from your key export with `lucid-node keys import FILE`"
+        message = home.interrupted_restore() or f"there is no key vault at {home.vault}: {advice}"
+        yield Finding("vault.missing", message, stops=True)
     except OSError as error:
         yield Finding("vault.unreadable", f"cannot read {home.vault} ({reason(error)}): check its owner", stops=True)
     except CommandError as error:
-        yield Finding("vault.damaged", str(error), stops=True)
+        aside = f"mv --backup=numbered {shell_word(home.vault)} {shell_word(f'{home.vault}.damaged')}"
+        remedy = f"run `{aside}`, then `lucid-node keys import FILE` with your key export"
+        is_malformed = isinstance(error.__cause__, MalformedError)
+        message = f"{home.vault} is damaged ({error.__cause__}): {remedy}" if is_malformed else f"{home.vault}: {error}"
+        yield Finding("vault.damaged", message, stops=True)
 
 
 def vault(home: Home) -> Iterator[Finding]:
@@ -195,6 +204,8 @@ def check_backup(home: Home) -> Iterator[Finding]:
         config = home.config()
     except CommandError:
         return  # reported by the check of the settings
+    if config.backup_keys_file == str(home.backup_keys):
+        yield from _check_bucket_keys(home)
     account = load_backup_status(home.backups)
     if wanted := overdue_warning(account, wall_ms()) if config.backup_to else incomplete_warning(account):
         yield Finding("backup.late", wanted)
@@ -215,6 +226,16 @@ def check_backup(home: Home) -> Iterator[Finding]:
         advice = "; ".join([f"back up to another disk with {command}", *_left_out(home)])
         where = "neither fully replicated nor backed up" if home.network.exists() else "only on this disk"
         yield Finding("sessions.unprotected", f"{sessions} {where}: {advice}")
+
+
+def _check_bucket_keys(home: Home) -> Iterator[Finding]:
+    from node.objectstore.s3_keys import read_keys  # few nodes have this file
+
+    try:
+        read_keys(str(home.backup_keys))
+    except CommandError:
+        remedy = "enter the bucket's keys again on the web UI's Backups page"
+        yield Finding("file.damaged", f"{home.backup_keys} is missing or damaged, so backups fail: {remedy}")
 
 
 def _left_out(home: Home) -> Iterator[str]:

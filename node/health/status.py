@@ -1,5 +1,6 @@
 """The status of a node, from its daemon or, if that is not running, from its data directory."""
 
+import os
 from collections.abc import Iterator
 from contextlib import nullcontext
 from itertools import islice
@@ -216,7 +217,7 @@ def _count_files(held: ReplicaFiles) -> custody_index.Totals:
 
 def _payouts(home: Home) -> _WaitingPayouts:
     """Return the payout periods whose payment batches are waiting for KYC approval or for signatures."""
-    if not any(home.inbox.glob("*")):
+    if not os.access(home.inbox, os.R_OK) or not any(home.inbox.glob("*")):  # `doctor` names an unreadable one
         return {"payouts_unattested": [], "payouts_unsigned": []}
     from node.payouts.batches.inbox import (
         incomplete_periods,  # imported late: it is slower to load than the rest of this module

@@ -353,7 +353,9 @@ class Home:
         except OSError as error:
             raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
         except (ArgumentTypeError, ValueError) as error:
-            raise UsageError(f"{file} is not a valid settings file: {error}") from error
+            aside = f"mv {shell_word(file)} {shell_word(self.rejected_settings)}"
+            remedy = f"correct it, or return to the defaults with `{aside}`"
+            raise UsageError(f"{file} is not a valid settings file: {error}; {remedy}") from error
 
 
 def home(option: str | None) -> Home:
