@@ -32,6 +32,7 @@ from node.daemon.features.local_features import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import UNAVAILABLE, CommandError
+from node.files.failures import reporting_failure
 from node.health.monitor import HealthMonitor
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -48,7 +49,7 @@ from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_api import KeyApi
-from node.sessions.library import reclaim
+from node.sessions.library import CLEANUP, CLEANUP_FAILED, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
@@ -140,17 +141,21 @@ class _RestartLoop:
                 )
                 await self._load_network(opened)
                 run_daemons = await self._open_transport(stack, opened)
-                back, left = await reclaim(opened.library)
-            if opened.restored or back:
-                self._log.warning("store.restored", rows=sum(opened.restored.values()), sessions=len(back))
-            if left:
-                mend = "the files are kept: run `lucid-node recover` for details"
-                self._log.warning("store.unknown", files=len(left), mend=mend)
+                with reporting_failure(self._home.path, CLEANUP, CLEANUP_FAILED):
+                    await self._reclaim(opened)
             with trio.CancelScope() as scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
                     nursery.start_soon(self._reloader.cancel_on_restart, nursery.cancel_scope)
                     await self._supervision.supervise("node", run_daemons, self._reloader.may_retry)
+
+    async def _reclaim(self, opened: OpenHome) -> None:
+        back, left = await reclaim(opened.library)
+        if opened.restored or back:
+            self._log.warning("store.restored", rows=sum(opened.restored.values()), sessions=len(back))
+        if left:
+            mend = "the files are kept: run `lucid-node recover` for details"
+            self._log.warning("store.unknown", files=len(left), mend=mend)
 
     async def _load_network(self, opened: OpenHome) -> None:
         """Apply `network move` and `network update`."""

@@ -29,6 +29,9 @@ from pipeline.sealing import recovery
 from pipeline.sealing.participants import remove_session_files
 from pipeline.session import SessionStorage
 
+CLEANUP = "cleanup"
+"""The activity whose failure is reported when a recording or the daemon starts without `reclaim` or a recovery."""
+CLEANUP_FAILED = "interrupted sessions and stray chunks await `lucid-node recover`"
 _LEFT = (LOCK_FILE, "wanted", "doing", "missing", "display")
 """The files that a recorder keeps beside its journals, for pauses and takeovers."""
 
@@ -54,7 +57,7 @@ class SessionLibrary:
 
 async def import_spools(journals: Journals, store: Store) -> list[SessionId]:
     """Import the records that recorders left in their spools, and return the affected sessions."""
-    folders = [folder for folder in journals.directories() if has_spool(folder) and not is_recording(folder)]
+    folders = [folder for folder in journals.directories() if not is_recording(folder) and has_spool(folder)]
     return [session for folder in folders if (session := await import_spool(store, folder)) is not None]
 
 

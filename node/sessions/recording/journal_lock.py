@@ -29,6 +29,8 @@ def is_recording(directory: Path) -> bool:
         fd = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CLOEXEC)
     except FileNotFoundError:
         return False
+    except PermissionError:
+        return True  # this cannot be known, so its files must be left alone; `doctor` and `recover` name them
     try:
         return not try_lock(fd)
     except OSError:

@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node.exits import UnavailableError, UsageError
+from node.files.failures import reporting_failure
 from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
 from node.request_fields import check_type
+from node.sessions.library import CLEANUP, CLEANUP_FAILED
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
 from node.sessions.recording.disk_space import check_space, watch_space
@@ -89,7 +91,8 @@ async def record(
         # session's records are spooled.
         with suppress(StoreBusyError, ClusterUnavailableError):
             async with open_for_writing(home, home.config(), secrets) as opened:
-                await clean_up(opened, observer.on_closed, observer.on_cleanup)
+                with reporting_failure(home.path, CLEANUP, CLEANUP_FAILED), suppress(ClusterUnavailableError):
+                    await clean_up(opened, observer.on_closed, observer.on_cleanup)
         async with AsyncExitStack() as stack:
             stamper = await _start_stamper(home, hosting, stack)
             result = await _Recording(home, secrets, request, observer, hosting, stamper, Recorder(stop=stop)).run()

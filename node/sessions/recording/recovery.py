@@ -1,5 +1,7 @@
 """The `recover` action, and the part of it that also precedes a recording."""
 
+import errno
+import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -8,9 +10,11 @@ from pathlib import Path
 import trio
 
 from consensus.ids import SessionId
+from node.files.failures import clear_failure
 from node.home.data_directory import Home
+from node.home.ownership import unreadable_paths
 from node.sessions.deletions.queries import DUE, needs_cleanup
-from node.sessions.library import close_interrupted, reclaim
+from node.sessions.library import CLEANUP, close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.failures import explained_failures
@@ -90,6 +94,9 @@ async def recover(
             lost = [session for session in sessions if await opened.store.get("sessions", (session,)) is None]
         with open_for_reading(home.records) as reader:
             lost = sorted({*lost, *sessions_missing_records(reader)})
+    for path in unreadable_paths(home.journals.path):  # its session has been left open
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+    clear_failure(home.path, CLEANUP)
     return RecoverResult(cleanup, lost, damaged, is_log_damaged and bool(cleanup.restored))
 
 
