@@ -6,6 +6,7 @@ Each `share` process has its own socket, which uses the protocol of the control 
 """
 
 import json
+import os
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
@@ -75,7 +76,7 @@ async def list_desktops(home: Home) -> list[DesktopRow]:
 
 def owner_sockets(home: Home) -> list[Path]:
     """Return the sockets of the shared desktops, including those that a killed process has left."""
-    return [folder / OWNER for folder in home.journals.directories() if (folder / OWNER).exists()]
+    return [folder / OWNER for folder in home.journals.directories() if os.path.exists(folder / OWNER)]
 
 
 def find_owner_socket(home: Home, session: str, absent: str) -> Path:

@@ -7,6 +7,7 @@ Both ends are separate processes, so the daemon neither handles video nor decide
 """
 
 import json
+import os
 import socket
 from contextlib import suppress
 from functools import partial
@@ -142,7 +143,7 @@ class TunnelApi:
         socket_path = self._home.journals.of(SessionId(bytes(session))) / door
         if session == ANY:
             shared = [folder / door for folder in self._home.journals.directories() if is_recording(folder)]
-            doors = [path for path in shared if path.exists()]
+            doors = [path for path in shared if os.path.exists(path)]
             socket_path = max(doors, key=lambda path: path.stat().st_ctime_ns, default=socket_path)
         try:
             with short_socket_path(socket_path) as path:

@@ -1,5 +1,6 @@
 """Takeover of a display: the newest session that shares it continues, and older ones are ended and sealed normally."""
 
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -24,7 +25,7 @@ def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = F
     ended = list[SessionId]()
     (folder / "display").write_text(display, encoding="utf-8")
     for other in home.journals.directories():
-        if other == folder or not (other / GUESTS).exists() or not is_recording(other):
+        if other == folder or not os.path.exists(other / GUESTS) or not is_recording(other):
             continue
         if alone or read_word(other / "display") == display:
             with explain_os_errors(f"session {other.name[:12]} cannot be ended"), suppress(FileNotFoundError):
