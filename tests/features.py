@@ -94,6 +94,7 @@ COSTLY_FILES: Final = (
     "tests/node/chain/test_outbox.py",
     "tests/node/chain/test_proposal_effect.py",
     "tests/node/daemon/test_standalone.py",
+    "tests/node/damage/test_sweep.py",
     "tests/node/network_spec/test_amendments.py",
     "tests/node/overlay/test_club_repair.py",
     "tests/node/overlay/test_gossip.py",

@@ -18,7 +18,7 @@ from node.jobs import at_login
 from node.sessions.recording.request import RecordRequest
 from node.wallet import vault
 from node.wallet.vault import Secrets, seal_vault
-from tests.node.wallet.test_tpm import machine
+from tests.node.wallet.software_tpm import machine
 
 pytestmark = pytest.mark.component
 Run = Callable[..., tuple[int, dict[str, Any]]]

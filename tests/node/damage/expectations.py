@@ -1,0 +1,50 @@
+"""The exceptions to the sweep's rules, each with its reason. The patterns are those of `Case.matches`."""
+
+NOT_SWEPT = {
+    "chain": "the chain has its own recovery",
+    "replicas": "other nodes' chunks are checked and repaired by the network",
+    "control": "a socket, which each daemon creates anew",
+    "onion.socket": "a socket, which each daemon creates anew",
+    "restoring": "it exists only until the directory is a data directory; tests/node/backup interrupts restores",
+    "tor": "tor's own data directory",
+    "tor-commands": "tor's own data directory",
+}
+"""The entries of node/sessions/parts.py that the used data directory need not have."""
+
+
+def _removed(kinds):
+    return " ".join(f"{kind}:removed" for kind in kinds.split())
+
+
+UNREPORTED = {
+    "*lock:removed,changed store/lock.mdb:removed,changed store/owner:removed,changed": (
+        "a lock, whose content does not matter"
+    ),
+    "ballast:removed,changed admin-log/.reserve:removed,changed": "reserved space, whose content does not matter",
+    "access.local/*:garbled web/codes/*:garbled leaving:garbled network.provisional:garbled": "only its name is read",
+    "log:removed,changed crash.txt:removed,changed config.toml.rejected:removed,changed": (
+        "written for the owner, and never read"
+    ),
+    "thumbnails/*:removed,changed": "made again when it is shown",
+    "search/revision:changed moved/instance:changed": "any value is valid, and only compared with an earlier one",
+    "backups/copies/N/objects-N:changed backups/written-N:changed": "a list in which a damaged line matches nothing",
+    "*onion:garbled": "any 32 bytes are a valid key",
+    "network.next:emptied": "an empty file is the request to move to standalone use",
+    "version:truncated": "only the line feed is lost",
+    "config.toml:truncated torrc:emptied,truncated": "valid text, which the owner may have shortened",
+    "names/N:truncated payrolls/N.problem:emptied,truncated portal/*:emptied,truncated": "free text",
+    "journals/N/*:removed,changed": "a crash leaves the same, and `recover` signs the session as interrupted",
+    _removed("search/* history traffic since node-id contacts* alerts/watched moved/[dip]*"): (
+        "written again when it is needed"
+    ),
+    _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.tpm torrc updates"): (
+        "the same as after the owner has revoked or removed it"
+    ),
+    _removed("alerts/* failures/* jobs/* journals/ moving leaving network.provisional network.next"): (
+        "the same as after its work has ended"
+    ),
+    _removed("admin-log/ backups/* drill eras/* networks/* *onion payrolls/* timestamps/*"): (
+        "nothing else in the directory says that it existed"
+    ),
+}
+"""Damage that `doctor` need not name. All other rules apply."""
