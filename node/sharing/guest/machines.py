@@ -10,7 +10,7 @@ from consensus.records import pack, unpack
 from node import value_parsers
 from node.exits import NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
-from node.files.state_file import OnDamage, StateFile
+from node.files.state_file import DamagedConfigurationError, OnDamage, StateFile
 from node.home.data_directory import Home
 from node.pasted_text import clean
 from node.sharing.links.link import DeviceLink, is_link, read_link
@@ -49,6 +49,7 @@ MACHINES: Final[StateFile[MachinesFile]] = StateFile(
     OnDamage.REFUSE,
     "no saved machine can be reached by its name",
     "run `rm {file}`, and add the machines again",
+    DamagedConfigurationError,
 )
 
 
