@@ -82,7 +82,7 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
     if not has_store(home.store):
         return [], dict(before)
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
-    were_open = [SessionId(bytes.fromhex(match[1])) for name in before if (match := _OPEN_KEY.fullmatch(name))]
+    were_open = _open_sessions(before)
     with open_for_reading(home.records) as reader:
         sessions = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
         figures |= {_OPEN + session.hex(): one.started for session, one in sessions.items() if one.ended is None}
@@ -97,6 +97,10 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
     odd = [check_length(past[at], past[:at]) for at in fresh]
     odd += [check_interrupted([past[at] for at in fresh]), many]
     return [one for one in odd if one is not None], figures
+
+
+def _open_sessions(figures: Mapping[str, int]) -> list[SessionId]:
+    return [SessionId(bytes.fromhex(match[1])) for name in figures if (match := _OPEN_KEY.fullmatch(name))]
 
 
 def _check_abandoned(reader: RowSource, past: list[PastSession], now: Millis) -> Alert | None:

@@ -49,15 +49,7 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
         if not left:
             _give_up(versions, node, trial, now)
             return
-        if not trial.failed:
-            versions.offline.unlink(missing_ok=True)
-        try:
-            trouble = _try_version(versions, node, left[0])
-        except NodeOfflineError as error:
-            trouble = str(error)
-            if not trial.failed:
-                durable.replace(versions.offline, b"", 0o644)
-        if trouble:
+        if trouble := _try_version(versions, node, left[0], is_first=not trial.failed):
             failed = (*trial.failed, left[0])
             versions.store_state(
                 replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX]))
@@ -82,11 +74,18 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
         )
 
 
-def _try_version(versions: Versions, node: CheckedNode, version: str) -> str:
+def _try_version(versions: Versions, node: CheckedNode, version: str, *, is_first: bool) -> str:
     """Run the node with a version; return an empty string if it is healthy, else the reason."""
+    if is_first:
+        versions.offline.unlink(missing_ok=True)
     versions.point(versions.current, version)
-    node.restart()
-    return node.check_health(version)
+    try:
+        node.restart()
+        return node.check_health(version)
+    except NodeOfflineError as error:
+        if is_first:
+            durable.replace(versions.offline, b"", 0o644)
+        return str(error)
 
 
 def _give_up(versions: Versions, node: CheckedNode, trial: Trial, now: Millis) -> None:

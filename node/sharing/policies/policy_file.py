@@ -79,7 +79,7 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         table = settings(text)
     except (ValueError, InvalidValueError) as error:
         raise UsageError(f"{name}: {error}") from error
-    if text and FIRST_LINE.startswith(text[: len(FIRST_LINE)]) and LAST_LINE not in text:
+    if _is_truncated(text):
         raise UsageError(f"{name}: the policy is incomplete: restore its end, including the line “{LAST_LINE}”")
     values = dict[str, Any]()
     wrong = list[PolicyFault]()
@@ -118,6 +118,10 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
+
+
+def _is_truncated(text: str) -> bool:
+    return bool(text) and FIRST_LINE.startswith(text[: len(FIRST_LINE)]) and LAST_LINE not in text
 
 
 def _parse_saved(data: bytes) -> Policy:
