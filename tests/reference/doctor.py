@@ -140,9 +140,10 @@ CODES: Final = {
         (
             "file.damaged",
             FAIL,
-            "A state file is damaged or unreadable. This is a warning if Lucid only leaves out that entry.",
+            "A state file is damaged or unreadable. Whatever needs it is refused.",
             "Follow the message, which names the file and its remedy.",
         ),
+        ("file.damaged", WARN, "The node runs without a damaged or missing file.", "Follow the message."),
         ("file.rebuildable", WARN, "A file that Lucid rebuilds is damaged or unreadable.", "Wait, or remove the file."),
         (
             "work.failed",
