@@ -15,6 +15,8 @@ class ErrorBody(BaseModel):
     """The body of every error response."""
 
     error: str = Field(description="The cause of the error and, where there is one, its fix.")
+    error_id: str | None = Field(None, description="The stable identifier of the error, if it has one.")
+    error_values: dict[str, Any] | None = Field(None, description="The values that belong to the identifier.")
 
 
 ERRORS: Final = {
