@@ -1,7 +1,7 @@
 """Safe decoding of untrusted RLP. Nesting depth is checked before the recursive decoder runs.
 
-py-evm raises Python's recursion limit to ten thousand, which is more than the library's C code has stack for: 60 KB of
-nested lists crashed the process. Real Ethereum data nests six levels deep.
+py-evm needs a higher recursion limit than the library's C code has stack for: 60 KB of nested lists would crash the
+process. Real Ethereum data nests six levels deep.
 """
 
 from typing import Any, Final

@@ -5,6 +5,10 @@ from typing import Protocol
 
 from eth.db.backends.base import BaseDB
 
+from node.chain.execution.recursion import limit_recursion
+
+limit_recursion()
+
 
 class ChainRows(Protocol):
     """The key-value store for the chain. Reads see only complete commits."""

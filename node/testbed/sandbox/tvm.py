@@ -33,6 +33,10 @@ from eth.vm.logic import call
 from eth.vm.message import Message
 from eth.vm.opcode import as_opcode
 
+from node.chain.execution.recursion import limit_recursion
+
+limit_recursion()
+
 CALL = 40
 CALL_WITH_VALUE = 9_000
 CALL_NEW_ACCOUNT = 25_000
