@@ -9,7 +9,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import NAME_MAX, PeerNames
 from node.web.accounts import ROLES
 from tests.node.test_cli import Typed, home, passphrase, typed
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.clients import served, signed_in
 from tests.node.web.test_remote import DESK
 
 __all__ = ["home", "passphrase", "typed"]

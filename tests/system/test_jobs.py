@@ -23,7 +23,7 @@ from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
-from tests.node.web.test_app import csrf_of
+from tests.node.web.clients import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
 from tests.system.indicator import click_button, indicator

@@ -20,7 +20,7 @@ from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
-from tests.node.web.test_accounts import new_code
+from tests.node.web.clients import new_code
 from tests.reservations import free_port
 from tests.showcase import HOUR_MS, VISITS, store_visits
 from tests.system.test_jobs import EXPORT_PHRASE, folder

@@ -19,7 +19,7 @@ from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts
 from node.web.session_pages.chosen import CHOSEN_MAX
 from pipeline.proofs.fingerprint import fingerprint
-from tests.node.web.test_app import csrf_of
+from tests.node.web.clients import csrf_of
 from tests.node.web.test_request_log import logged
 from tests.showcase import VISITS, guest_keys, label_visits, recent_starts, store_visits
 from tests.system.homes import typed

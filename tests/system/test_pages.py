@@ -19,7 +19,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import SIZE as DESKTOP
 from tests.browser import Browser, Firefox, browser, downloaded
 from tests.interop.js import PROGRAM
-from tests.node.web.test_accounts import new_code
+from tests.node.web.clients import new_code
 from tests.reservations import free_port
 from tests.system.cards import card
 from tests.system.homes import Homes, typed

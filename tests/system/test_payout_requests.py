@@ -17,8 +17,7 @@ from node.web.app import make_app
 from node.web.auth import RequestRateLimiter
 from tests.node.network_spec.test_network_file import PAYOUTS
 from tests.node.payouts.payer import PEOPLE
-from tests.node.web.test_accounts import new_code
-from tests.node.web.test_app import csrf_of
+from tests.node.web.clients import csrf_of, new_code
 from tests.system.homes import poll_until, typed
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]

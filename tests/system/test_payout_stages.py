@@ -25,8 +25,7 @@ from node.web.app import make_app
 from tests.node.network_spec.test_network_file import AUTHOR
 from tests.node.network_spec.test_stages import WHOLE
 from tests.node.payouts.payer import INCOME, paying
-from tests.node.web.test_accounts import new_code
-from tests.node.web.test_app import csrf_of
+from tests.node.web.clients import csrf_of, new_code
 from tests.released.archives import unpack_program
 from tests.system.homes import Homes, poll_until, typed, typed_here
 

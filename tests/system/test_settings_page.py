@@ -11,7 +11,7 @@ from node.home.data_directory import Home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
-from tests.node.web.test_accounts import new_code
+from tests.node.web.clients import new_code
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
 from tests.system.test_pages import check_page

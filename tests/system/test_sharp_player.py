@@ -14,7 +14,7 @@ from PIL import Image
 from node.home.data_directory import Home
 from node.web.middleware import SecurityMiddleware
 from pipeline.sources.encoding.encoders import ENCODERS
-from tests.node.web.test_app import served
+from tests.node.web.clients import served
 from tests.node.web.test_playback import recorded, store_records
 from tests.node.web.test_remote import DESK
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr

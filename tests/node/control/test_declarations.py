@@ -20,7 +20,7 @@ from node.sessions.open_home import open_store
 from node.store import Put
 from node.web import openapi
 from node.web.accounts import Scope
-from tests.node.web.test_app import bearer, served
+from tests.node.web.clients import bearer, served
 
 RELEASED_ROUTES = """
 GET read:sessions status

@@ -10,7 +10,7 @@ import pytest
 from node.health.history import PERIODS, History, Measures, load_history, record_sample
 from node.home.data_directory import Home
 from node.web.pages.charts import charts_of
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.clients import served, signed_in
 
 HOUR = 3_600_000
 DAY = 24 * HOUR

@@ -17,11 +17,9 @@ from node.exits import UnavailableError
 from node.sharing.running_share import RunningShare
 from node.web.accounts import ROLES, Scope
 from tests.node.access.machine import add
-from tests.node.web.test_accounts import new_code
-from tests.node.web.test_app import csrf_of, signed_in
+from tests.node.web.clients import Operator, ann, csrf_of, new_code, signed_in
 from tests.node.web.test_remote import DESK, LISTED
 from tests.node.web.test_request_log import logged
-from tests.node.web.test_settings_pages import Operator, ann
 
 __all__ = ["ann"]
 

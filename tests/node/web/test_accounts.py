@@ -1,24 +1,15 @@
 """Authentication: single-use TOTP codes (RFC 6238), single-use links, and logins that end with their account."""
 
 import base64
-import time
 from pathlib import Path
 
 import pytest
 
 from node.exits import CheckFailedError, UsageError
-from node.home.data_directory import Home
-from node.wallet.sign_in_factors import MEMORY_BYTES, OPS, STEP_S, code_at
+from node.wallet.sign_in_factors import MEMORY_BYTES, OPS, code_at
 from node.web.accounts import LINK_S, LOGIN_S, ROLES, Accounts, Scope
 
 NOON = 1_000_000_020.0
-
-
-def new_code(home: Home, secret: str) -> str:
-    """Return a currently valid TOTP code, as if 30 seconds had passed since the last one was used."""
-    for used in (home.web / "codes").glob("*"):
-        used.unlink()
-    return code_at(secret, int(time.time()) // STEP_S)
 
 
 class Clock:

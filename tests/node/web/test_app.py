@@ -5,8 +5,8 @@ import random
 import re
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,126 +17,17 @@ from fastapi import Depends
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.control.server import ControlServer, Request
-from node.exits import UsageError
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home
 from node.wallet.sign_in_factors import code_at
-from node.web.accounts import Accounts, Scope
+from node.web.accounts import Scope
 from node.web.app import make_app
 from node.web.auth import BOUNDARY, _parts, needs, requires_totp, visitor
 from node.web.daemon_client import DaemonClient
-from node.web.events import NODE_FIELDS, STREAMS_MAX, ChangeFeed
+from node.web.events import STREAMS_MAX, ChangeFeed
 from tests.node.health.test_metrics import DAEMON_STATUS
+from tests.node.web.clients import ROWS, STATUS, bearer, csrf_of, served, signed_in
 from tests.system.waiting import PATIENCE_S
-
-ROWS = [{"session": f"{number:064x}", "state": "replicated", "started": 1, "copies": 3} for number in range(5)]
-STATUS = {**dict.fromkeys(NODE_FIELDS, 1), "node": "ab" * 32, "network": "<b>club</b>", "peers": []}
-
-
-class Node:
-    """A fake daemon with a few calls. `asked` records the arguments of those that change state."""
-
-    control: ControlServer
-
-    def __init__(self) -> None:
-        self.rows = [*ROWS]
-        self.shared = list[dict[str, Any]]()
-        self.coming: Iterator[list[dict[str, Any]]] = iter(())
-        """Successive values of `shared`, one per poll."""
-        self.asked: list[Mapping[str, Any]] = []
-        self.secret = b""
-        """The session secret that it returns."""
-        self.reply: Mapping[str, Any] = STATUS
-
-    async def sessions(self, request: Request) -> Mapping[str, Any]:
-        ids = [row.get("session") for row in self.rows]
-        before, limit = request.args.get("before"), request.args.get("limit")
-        if before is not None and before not in ids:
-            raise UsageError("no such session")
-        rows = self.rows[: None if before is None else ids.index(before)]
-        return {"sessions": rows if limit is None else rows[-limit:]}
-
-    async def status(self, _request: Request) -> Mapping[str, Any]:
-        return self.reply
-
-    async def desks(self, _request: Request) -> Mapping[str, Any]:
-        self.shared = next(self.coming, self.shared)
-        return {"desks": self.shared}
-
-    async def desk(self, request: Request) -> Mapping[str, Any]:
-        if request.args["do"] == "end":
-            raise UsageError("nobody is here whose id begins with <b>")
-        self.asked.append(request.args)
-        return {"invitation": "lucid-visit:abc"} if request.args["do"] == "invite" else {}
-
-    async def key(self, _request: Request) -> Mapping[str, Any]:
-        return {"secret": self.secret}
-
-    async def bookmarks(self, request: Request) -> Mapping[str, Any]:
-        return {"session": request.args["session"], "bookmarks": []}
-
-    async def annotations(self, _request: Request) -> Mapping[str, Any]:
-        return {"sessions": []}
-
-    async def backups(self, request: Request) -> Mapping[str, Any]:
-        self.asked += [request.args] if request.args else []
-        return {"doing": None}
-
-    async def take(self, request: Request) -> Mapping[str, Any]:
-        if request.args.get("text") == "":
-            raise UsageError("a label has a letter")
-        self.asked.append(request.args)
-        return {"changed": True}
-
-
-@asynccontextmanager
-async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, Node]]:
-    """Yield a client of the application, the accounts, and the fake daemon behind it."""
-    home, node = Home(path), Node()
-    control = node.control = ControlServer(path)
-    for name, call in {
-        "sessions": node.sessions,
-        "status": node.status,
-        "desks": node.desks,
-        "desk": node.desk,
-        "backups": node.backups,
-        "label": node.take,
-        "send_coins": node.take,
-        "session_key": node.key,
-        "bookmarks": node.bookmarks,
-        "annotations": node.annotations,
-    }.items():
-        control.add(name, call)
-    app = make_app(home)
-    transport = httpx.ASGITransport(app, raise_app_exceptions=False)
-    async with (
-        trio.open_nursery() as nursery,
-        httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1:8080") as client,
-    ):
-        await nursery.start(control.serve)
-        client.app = app.app
-        yield client, Accounts(home.web), node
-        nursery.cancel_scope.cancel()
-
-
-def bearer(accounts: Accounts, *scopes: Scope) -> dict[str, str]:
-    name = "x".join(scope.name.lower() for scope in scopes)
-    return {"authorization": f"Bearer {accounts.issue_token(name, frozenset(scopes))}"}
-
-
-async def signed_in(client: httpx.AsyncClient, accounts: Accounts, role: str = "operator") -> str:
-    """Sign the client in with a link and return its CSRF token."""
-    secret = accounts.create_link(role)
-    assert (await client.get(f"/link/{secret}")).status_code == 200
-    assert (await client.post(f"/link/{secret}")).status_code == 303
-    return csrf_of(await client.get("/"))
-
-
-def csrf_of(page: httpx.Response) -> str:
-    match = re.search(r'name="csrf" value="(\w+)"', page.text)
-    assert match is not None
-    return match[1]
 
 
 async def test_a_browser_signs_in_reads_and_signs_out(tmp_path: Path) -> None:

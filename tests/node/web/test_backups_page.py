@@ -13,7 +13,7 @@ from node.backup.paths import BackupPaths
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.backup_receipts import BackupReceipt, save_receipt
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.clients import served, signed_in
 
 pytestmark = pytest.mark.component
 

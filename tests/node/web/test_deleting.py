@@ -11,8 +11,8 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.wallet.passphrases import unlock
 from pipeline.proofs.deletion import Cause
+from tests.node.web.clients import signed_in
 from tests.node.web.reviewed import reviewed
-from tests.node.web.test_app import signed_in
 
 
 async def test_page_names_the_backups_that_keep_a_copy(tmp_path: Path) -> None:

@@ -9,7 +9,8 @@ import trio.testing
 
 from node.exits import UnavailableError
 from node.web.events import PAGE, ChangeFeed
-from tests.node.web.test_app import STATUS, events
+from tests.node.web.clients import STATUS
+from tests.node.web.test_app import events
 
 COUNT = 10 * PAGE + 7
 

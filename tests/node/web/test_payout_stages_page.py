@@ -17,7 +17,7 @@ from node.web.accounts import Accounts
 from node.web.app import make_app
 from tests.node.network_spec.test_network_file import AUTHOR, PAYOUTS
 from tests.node.network_spec.test_stages import stage, staged
-from tests.node.web.test_app import signed_in
+from tests.node.web.clients import signed_in
 
 pytestmark = pytest.mark.component
 

@@ -29,7 +29,7 @@ from node.tron.transactions import TrxTransfer
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
-from tests.node.web.test_accounts import new_code
+from tests.node.web.clients import new_code
 from tests.node.web.test_process import make_web_process
 from tests.reservations import free_port
 from tests.system.waiting import within

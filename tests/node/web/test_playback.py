@@ -25,7 +25,7 @@ from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
 from pipeline.video.boxes import frame, segment_header
 from tests.node.sessions.test_records import store_session
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.clients import served, signed_in
 from tests.pipeline.films import SETS, tracks
 from tests.pipeline.sessions import STARTED, Made, keys, seal, terms, told
 from tests.system.homes import typed_here

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from node.sharing.policies.policy_file import read_policy
-from tests.node.web.test_app import served, signed_in
+from tests.node.web.clients import served, signed_in
 
 
 async def test_the_form_keeps_line_breaks_refuses_ambiguity_and_shows_warnings(tmp_path: Path) -> None:

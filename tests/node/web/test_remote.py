@@ -13,7 +13,8 @@ from node.web.accounts import Scope
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
 from pipeline.proofs.rights import RIGHT_NAMES
-from tests.node.web.test_app import bearer, events, served, signed_in
+from tests.node.web.clients import bearer, served, signed_in
+from tests.node.web.test_app import events
 from tests.node.web.test_request_log import logged
 from tests.system.waiting import PATIENCE_S
 

@@ -27,7 +27,7 @@ from node.web.pages.log import PAGE
 from node.web.pages.log_actions import ACTIONS
 from node.web.request_log import BURST, ESSENTIAL, INTERVAL_S, KINDS_LISTED, UNDECLARED, RefusalLog, declared_log
 from node.web.setup.routes import router as setup_router
-from tests.node.web.test_app import Node, bearer, served, signed_in
+from tests.node.web.clients import Node, bearer, served, signed_in
 from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 

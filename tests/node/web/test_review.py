@@ -13,8 +13,8 @@ from node.sessions.index.entry_rows import EntryRows
 from node.store.index import BOOKMARKS_MAX, TEXT_MAX, Index, read
 from node.web.accounts import Scope
 from node.web.playback.recordings import THUMBNAIL_STEPS
+from tests.node.web.clients import bearer, signed_in
 from tests.node.web.reviewed import SCENES, reviewed
-from tests.node.web.test_app import bearer, signed_in
 from tests.system.scenes import SCROLLED, UPPER
 
 pytestmark = pytest.mark.component

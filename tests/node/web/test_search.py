@@ -25,7 +25,7 @@ from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
 from node.web.session_pages.descriptions import Description
 from tests.node.search.recordings import GUEST, add_session, event
-from tests.node.web.test_app import bearer, csrf_of
+from tests.node.web.clients import bearer, csrf_of
 from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.component

@@ -3,8 +3,6 @@
 import json
 import re
 import time
-from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from html import unescape
 from pathlib import Path
 
@@ -13,10 +11,8 @@ import pytest
 
 from consensus.signing import KeyPair
 from node.admin_log.files import LogFiles
-from node.home.data_directory import Home
 from node.home.disks import mounted_disks
 from node.home.settings import SETTINGS
-from node.home.settings_file import settings_version
 from node.joining.founding import FoundingRequest, create_network
 from node.moving.switching import finish_move, next_network
 from node.network_spec.network_file import Mode
@@ -24,56 +20,21 @@ from node.objectstore.s3_keys import read_keys
 from node.sessions.keys.key_calls import EXPORT_KEYS
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.sign_in_factors import STEP_S, code_at
-from node.web.accounts import ROLES, Accounts, Scope
-from node.web.auth import RequestRateLimiter
+from node.web.accounts import ROLES, Scope
 from node.web.folders import FOLDERS_SHOWN
 from node.web.settings.groups import GROUPS
 from node.web.settings.network import MEMBERS_SHOWN
 from tests.node.alerts.receivers import push_receiver
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.backup.servers import socks_to
-from tests.node.web.test_accounts import new_code
-from tests.node.web.test_app import Node, bearer, csrf_of, served, signed_in
+from tests.node.web.clients import PHRASE, Operator, ann, bearer, csrf_of, new_code, signed_in
 from tests.node.web.test_templates import render
 from tests.system.homes import typed
 from tests.vectors.stored import FOLDER
 
+__all__ = ["ann"]
 PAGES = [f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "accounts", "tokens")]
-PHRASE = "correct horse"
 RECOVERY_CODE = r"\d{5}(?:-\d{5}){4}"
-
-
-@dataclass
-class Operator:
-    """A browser that is signed in to the operator account ann."""
-
-    home: Home
-    client: httpx.AsyncClient
-    accounts: Accounts
-    node: Node
-    secret: str
-
-    async def sign_in(self, code: str, passphrase: str = PHRASE) -> int:
-        sent = {"name": "ann", "passphrase": passphrase, "code": code}
-        return (await self.client.post("/login", data=sent)).status_code
-
-    async def post(self, path: str, fields: dict[str, str]) -> tuple[int, str]:
-        """Submit a form with a valid TOTP code, unless `fields` has another, and return the status and the text."""
-        csrf = csrf_of(await self.client.get("/settings/account"))
-        given = {"csrf": csrf, "code": new_code(self.home, self.secret), "version": settings_version(self.home)}
-        answer = await self.client.post(path, data=given | fields)
-        return answer.status_code, unescape(answer.text)
-
-
-@pytest.fixture
-async def ann(tmp_path: Path) -> AsyncIterator[Operator]:
-    home = Home(tmp_path / "home")
-    home.create({"web_listen": "127.0.0.1:8080"})
-    async with served(home.path) as (client, accounts, node):
-        client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
-        operator = Operator(home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode()))
-        assert await operator.sign_in(new_code(home, operator.secret)) == 303
-        yield operator
 
 
 async def new_authenticator(client: httpx.AsyncClient, page: str) -> dict[str, str]:

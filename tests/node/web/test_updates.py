@@ -11,7 +11,7 @@ from node.appliance.installed_versions import Switch, Versions
 from node.home.data_directory import Home
 from node.updates.preferences import load_preferences
 from node.wallet.sign_in_factors import code_at
-from tests.node.web.test_app import csrf_of, served, signed_in
+from tests.node.web.clients import csrf_of, served, signed_in
 
 pytestmark = pytest.mark.component
 

@@ -9,7 +9,7 @@ from node.commands.operation.web import SCOPES
 from node.home.data_directory import Home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Scope
-from tests.node.web.test_app import bearer, served, signed_in
+from tests.node.web.clients import bearer, served, signed_in
 from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
