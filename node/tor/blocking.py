@@ -32,7 +32,7 @@ async def wait_bootstrapped(
         is_down = status.state is TorState.DOWN
         if reason := failure():
             raise UnavailableError(reason)
-        if (is_down and status.reason != NOT_STARTED) or trio.current_time() >= deadline:
+        if (is_down and status is not NOT_STARTED) or trio.current_time() >= deadline:
             raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
         if not is_down and (news := (status.progress, status.is_unreachable)) != reported:
             reported = news

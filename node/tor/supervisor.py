@@ -49,7 +49,7 @@ from node.tor.serving import HostedOnions, OnionUnreachableError
 from node.tor.wire import ControlProtocolError, TorEvent
 
 _PATIENCE_MOST: Final = 4
-NOT_STARTED: Final = "tor has not been started yet"
+NOT_STARTED: Final = TorStatus(TorState.DOWN, "tor has not been started yet")
 LOST: Final = (
     TorUnreachableError,
     TorClosedError,
@@ -90,7 +90,7 @@ class SupervisedTor:
         """The factor on the timeouts for reaching a relay. It doubles each time that they were not enough."""
         self._session: tuple[TorControl, trio.Nursery] | None = None
         self._wrong: dict[str, str] = {}
-        self._status = LatestStatus(TorStatus(TorState.DOWN, NOT_STARTED))
+        self._status = LatestStatus(NOT_STARTED)
         self._version = ""
         self._ended = ""
         """The last output of the previous process, shown until the new one responds."""

@@ -64,6 +64,8 @@ Result = TypeVar("Result")
 HEAD_FAULTS_MAX: Final = 1_000
 """The number of faults after which no further head is checked."""
 
+# A verdict's JSON has statements and reasons only as text, so code selects one by comparing it with its constant.
+CHUNK_MISSING: Final = "missing"
 NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
 NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
 NO_PERSON: Final = "who used a guest's key, and whether that person read the notice or looked at the screen"
@@ -442,7 +444,7 @@ def _check_chunk(opening: Opening, chunk: Chunk, read: Read) -> Fault | None:
     except OSError as error:
         return Fault("chunk", f"cannot be read: {error.strerror or error}", chunk.name)
     if data is None:
-        return Fault("chunk", "missing", chunk.name)
+        return Fault("chunk", CHUNK_MISSING, chunk.name)
     reason = _find_chunk_fault(opening, chunk, data)
     return None if reason is None else Fault("chunk", reason, chunk.name)
 

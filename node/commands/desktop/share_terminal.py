@@ -325,6 +325,7 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
         case "unanswered", {"question": question}:
             what = "has not answered the recording notice" if question == "consent" else "has had no answer from you"
             return f"{node} {what} within ten minutes, and can try again."
+        # This is an event of the signed audit trail, which has the reason only as text.
         case "ended", {"reason": reason} if reason == REFUSED:
             return f"{node} was refused, and cannot use that link or invitation again."
         case "ended", _:

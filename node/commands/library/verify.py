@@ -27,7 +27,7 @@ from node.proofs.verify import (
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
-from pipeline.proofs.bundle import Verdict
+from pipeline.proofs.bundle import CHUNK_MISSING, Verdict
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
 from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeVerdict
@@ -91,7 +91,7 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
         console.warn(warning)
     if packaging is None:
         _print_verdict(request, result, console)
-        if any(fault.chunk and fault.reason == "missing" for fault in result.faults):
+        if any(fault.chunk and fault.reason == CHUNK_MISSING for fault in result.faults):
             console.say("`lucid-node scrub` restores missing chunks from a backup that includes them.")
             if has_network:
                 console.say("While the node is running, --from-network fetches them from storage nodes.")

@@ -66,6 +66,7 @@ class AuditedTransfer:
         try:
             await self._while_allowed(work)
         except PeerRefusedError as error:
+            # The protocol carries a guest's reason only as text.
             why = CANCELLED if str(error) == CANCELLED else f"the guest reports: {str(error)[:_REASON_CHARACTERS]}"
             self.finish()
         except (FileRefusedError, ConnectionLostError, BadMessageError) as error:

@@ -31,7 +31,8 @@ class DisplayCallbacks(NamedTuple):
     on_action: Callable[[Action, Question | None], None]
     on_ready: Callable[[str], None]
     """Called with the hotkey's name after each attempt to connect."""
-    warn: Callable[[str], None]
+    warn: Callable[[str, str], None]
+    """Called with the part that does not work, and a message."""
     on_indicator: Callable[[bool, bool], None]
     """Called with whether the indicator can be shown, and whether markers can. Neither can until the first call."""
 
@@ -72,8 +73,9 @@ class DisplayLoop:
             window = markers = None
             if hotkey and hotkey.problem:
                 self._callbacks.warn(
+                    "hotkey",
                     f"There is no hotkey to revoke all rights, because {hotkey.problem}: "
-                    "use the indicator's “Revoke rights” button, or type `deny`"
+                    "use the indicator's “Revoke rights” button, or type `deny`",
                 )
             try:
                 window = stack.enter_context(closing(IndicatorWindow(connection, self._on_click)))
@@ -123,7 +125,7 @@ class DisplayLoop:
     def _warn_of_no_indicator(self, problem: Exception) -> None:
         self._callbacks.on_indicator(False, False)
         what = "who is connected" if self._is_shared else "that it is being recorded"
-        self._callbacks.warn(f"Your desktop cannot show {what}, because {problem}")
+        self._callbacks.warn("indicator", f"Your desktop cannot show {what}, because {problem}")
 
 
 def _disconnect(connection: Any) -> None:

@@ -84,7 +84,9 @@ class OwnerDesktop:
             with trio.move_on_after(START_S):
                 await self._ready.wait()
             if not self._ready.is_set():
-                self._warn_once(f"The display {self._display} does not respond; the indicator appears when it does")
+                self._warn_once(
+                    "display", f"The display {self._display} does not respond; the indicator appears when it does"
+                )
             task_status.started()
 
     async def _run_display(self) -> None:
@@ -145,8 +147,7 @@ class OwnerDesktop:
     def _on_indicator(self, is_shown: bool, has_markers: bool) -> None:
         self.has_indicator, self.has_markers = is_shown, has_markers
 
-    def _warn_once(self, message: str) -> None:
-        kind = message.partition(", because")[0]  # the cause may vary between attempts
-        if kind not in self._warnings:
+    def _warn_once(self, kind: str, message: str) -> None:
+        if kind not in self._warnings:  # the cause in the message may vary between attempts
             self._warnings.add(kind)
             self._warn(message)

@@ -153,6 +153,7 @@ class Sentences:
         return self._("Recording ended")
 
     def _paused(self, event: Event) -> str:
+        # Signed audit trails have only this text.
         if event.get("reason") == "paused by its owner":
             return self._("The owner paused the recording")
         return _because(self._("Recording was paused"), event)
