@@ -53,6 +53,7 @@ from node.sessions.library import CLEANUP, CLEANUP_FAILED, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
+from node.sharing.policies.policy_file import enclose_saved_policies
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets
@@ -75,6 +76,7 @@ async def run_node(
     home: Home, config: Config, terms: NetworkTerms | None, secrets: Secrets, log: EventLog, announce: Announce
 ) -> None:
     """Run a node until SIGTERM or SIGINT. Errors that prevent the first start are raised, later ones are retried."""
+    await trio.to_thread.run_sync(enclose_saved_policies, home.policies)
     async with trio.open_nursery() as nursery:
         tasks = SupervisedTasks(nursery, TaskSupervisor(log, home.path))
         reloader = SettingsReloader(home, config, log)

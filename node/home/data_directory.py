@@ -75,6 +75,8 @@ class Home:
     """Exists if `network create` joined that network, until `network join` confirms it (node/joining/enrolment)."""
     next_network = _HomePath("network.next")
     """Exists during a move, and holds the new network's file or nothing (node/moving/switching)."""
+    next_is_network = _HomePath("networks/next")
+    """Exists during a move to a network, so that an emptied `next_network` is not a request for standalone use."""
     former_networks = _HomePath("networks")
     """Directory of the files and payrolls of the networks that this node has left, by network ID."""
     contacts = _HomePath("contacts")

@@ -216,10 +216,15 @@ def _fetch_missing(home: Home, *, may_fail: bool) -> int:
 
 def _store_request(home: Home, network: FetchedNetwork | None) -> None:
     with explain_os_errors(f"{home.next_network} cannot be written"):
-        if network is not None:
+        if network is None:
+            with suppress(FileNotFoundError):
+                home.next_is_network.unlink()
+                durable.sync(home.former_networks)
+        else:
+            home.former_networks.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(home.next_is_network, b"")
             former = former_network_file(home.former_networks, network.terms.network)
             if network.members:
-                home.former_networks.mkdir(mode=0o700, exist_ok=True)
                 former.parent.mkdir(mode=0o700, exist_ok=True)
                 write_contacts(former.with_name(home.invited.name), with_invited((), network.members))
             if former.exists():  # it may be the newer revision

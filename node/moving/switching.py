@@ -24,7 +24,7 @@ from consensus.signing import KeyPair
 from node.files.failures import clear_failure
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import law_of
-from node.network_spec.membership import NEXT_NETWORK, former_network_file, joined_network
+from node.network_spec.membership import former_network_file, joined_network, read_next_network
 from node.network_spec.network_file import NetworkTerms
 from node.sessions import parts
 from node.sessions.deletions.queries import LEAVING
@@ -50,7 +50,8 @@ _SET_ASIDE: Final = {
 
 def next_network(home: Home) -> NetworkTerms | None:
     """Return the destination of the unfinished move, or None for standalone use. Raises OSError, CommandError."""
-    return NEXT_NETWORK.read(home.next_network) if home.next_network.stat().st_size else None
+    home.next_network.stat()  # raises FileNotFoundError if no move is unfinished
+    return read_next_network(home)
 
 
 async def finish_move(home: Home, store: Store) -> None:
@@ -66,6 +67,7 @@ async def finish_move(home: Home, store: Store) -> None:
         durable.sync(home.path)
     else:
         await _put_back(home, store, new.network)
+        home.next_is_network.unlink(missing_ok=True)
         _rename(home.next_network, home.network)
 
 

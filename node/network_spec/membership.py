@@ -67,6 +67,12 @@ NEXT_NETWORK: Final = StateFile(
 )
 
 
+def read_next_network(home: Home) -> network_file.NetworkTerms | None:
+    """Return the network to which the node is moving, if any. Raises DamagedFileError."""
+    kind = replace(NEXT_NETWORK, parse=NETWORK.parse) if home.next_is_network.exists() else NEXT_NETWORK
+    return kind.read(home.next_network)
+
+
 def sign_terms(terms: network_file.NetworkTerms, identity: KeyPair) -> Signed:
     """Sign a network specification. Raises UsageError if other nodes would reject it."""
     try:

@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final, TypedDict
 
 from node.control.schema import json_as
-from node.files.state_file import OnDamage, StateFile
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 
 TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
 _SCOPES: Final = {"read:sessions", "read:proofs", "read:log", "watch", "operate", "pay"}
@@ -66,7 +67,10 @@ WEB_CREDENTIALS: Final = {
         _with_fields("name"),
         OnDamage.IGNORE,
         "the launcher cannot sign in",
-        "run `rm {file}`, after which it signs in as an operator without an account",
+        "run `rm {file}`, after which it uses the copy of that file, or else signs in as an operator without a name",
+    ),
+    "local.copy": StateFile(
+        "web/local.copy/account", _with_fields("name"), OnDamage.REBUILD, "the launcher's account is noted only once"
     ),
     "logins": StateFile("web/logins/*", _parse_login, OnDamage.IGNORE, "one browser must sign in again"),
     "proofs": StateFile(
@@ -82,3 +86,19 @@ WEB_CREDENTIALS: Final = {
     ),
 }
 """Each kind of credential, by its directory in HOME/web."""
+LAUNCHER_KINDS: Final = ("local", "local.copy")
+"""The launcher's account is noted twice, because without a note the launcher is an operator."""
+
+
+def launcher_account(folder: Path) -> str | None:
+    """Return the name of the launcher's account, if it has one. Raises DamagedFileError, also if that is lost."""
+    for kind in LAUNCHER_KINDS:
+        if note := WEB_CREDENTIALS[kind].read_strictly(folder / kind / "account"):
+            file = folder / "accounts" / note["name"]
+            if WEB_CREDENTIALS["accounts"].read_strictly(file) is None:
+                raise DamagedFileError(
+                    f"{file} is missing, so the launcher cannot sign in: add that account again, or run "
+                    f"`lucid-node web account remove {note['name']}` to make the launcher an operator without a name"
+                )
+            return note["name"]
+    return None

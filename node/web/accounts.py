@@ -29,7 +29,7 @@ from node.wallet.sign_in_factors import (
     matching_steps,
     new_totp_secret,
 )
-from node.wallet.web_credentials import TOTP_SECRET, WEB_CREDENTIALS, StoredCredential
+from node.wallet.web_credentials import LAUNCHER_KINDS, TOTP_SECRET, WEB_CREDENTIALS, StoredCredential, launcher_account
 from pipeline import durable
 
 
@@ -170,9 +170,10 @@ class Accounts:
     def remove(self, name: str) -> None:
         """Remove an account, which also invalidates its logins. Raises UsageError."""
         name = _validate_name(name)
-        if not self._delete("accounts", name):
+        is_launcher = any(self._read(kind, "account") == {"name": name} for kind in LAUNCHER_KINDS)
+        if not self._delete("accounts", name) and not is_launcher:
             raise UsageError(_no_account(name))
-        for kind in ("recovery", "local", "links"):
+        for kind in ("recovery", *LAUNCHER_KINDS, "links"):
             self._forget(kind, name)
 
     def all(self) -> list[dict[str, str]]:
@@ -185,7 +186,10 @@ class Accounts:
 
     def set_local_account(self, name: str) -> None:
         """Choose the account with which the desktop's launcher signs in, until that account is removed."""
-        self._write("local", "account", {"name": _validate_name(name)})
+        note = StoredCredential(name=_validate_name(name))
+        for kind in LAUNCHER_KINDS:
+            if self._read(kind, "account") != note:
+                self._write(kind, "account", note)
 
     def create_local_link(self) -> str:
         """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name.
@@ -193,8 +197,9 @@ class Accounts:
         Raises DamagedFileError, so that damage does not turn an account into that operator.
         """
         link = StoredCredential(role="operator", until=self._now() + LINK_S)
-        if (local := self._read_strictly("local", "account")) and self._read_strictly("accounts", local["name"]):
-            link["name"] = local["name"]
+        if name := launcher_account(self._folder):
+            self.set_local_account(name)  # replaces a lost note, and adds the copy that 0.4.0 did not write
+            link["name"] = name
         return self._issue("links", link)
 
     def redeem_link(self, link: str) -> str:
@@ -337,17 +342,22 @@ class Accounts:
 
     def _consume_code(self, name: str, secret: str, code: str) -> bool:
         """Return whether a TOTP code is current and unused, and mark it as used."""
-        oldest = int(self._now()) // STEP_S - 1
         for step in matching_steps(secret, code, self._now()):
-            folder = self._folder / "codes"
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            for old in folder.iterdir():
-                if (used := old.name.rpartition("@")[2]).isdecimal() and int(used) < oldest:
-                    old.unlink(missing_ok=True)
             with suppress(FileExistsError):
-                (folder / f"{name}@{step}").open("x", encoding="utf-8").close()
+                for kind in ("codes", "codes.copy"):  # so that losing one mark allows no replay
+                    self._mark_code(self._folder / kind, f"{name}@{step}")
                 return True
         return False
+
+    def _mark_code(self, folder: Path, mark: str) -> None:
+        """Create a used code's mark durably, and remove the expired ones. Raises FileExistsError if it exists."""
+        oldest = int(self._now()) // STEP_S - 1
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for old in folder.iterdir():
+            if (used := old.name.rpartition("@")[2]).isdecimal() and int(used) < oldest:
+                old.unlink(missing_ok=True)
+        (folder / mark).touch(0o600, exist_ok=False)
+        durable.sync(folder)
 
     def _consume_recovery_code(self, name: str, code: str) -> bool:
         """Return whether a recovery code is unused, and delete it durably."""

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -11,6 +12,7 @@ from consensus.ids import NodeId
 from consensus.records import pack
 from node.console import clock, size
 from node.exits import UsageError
+from node.files.failures import reporting_failure
 from node.files.input_files import read_input
 from node.files.state_file import OnDamage, StateFile
 from node.sharing.policies.policy import UNRESTRICTED, hours_text, quote_pattern
@@ -25,6 +27,7 @@ from node.sharing.policies.policy_lists import (
 )
 from node.value_parsers import SCREEN_MAX, InvalidValueError, decode_text, duration, key, line, settings
 from node.value_parsers import size as bytes_of
+from pipeline import durable
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 from pipeline.proofs.rights import RIGHT_NAMES
 
@@ -32,6 +35,9 @@ TEXT_BYTES_MAX: Final = 1 << 17
 FIRST_LINE: Final = "# Start of the policy."
 LAST_LINE: Final = "# End of the policy."
 """These enclose a policy that the web UI saves. Without them, a truncated one would be valid and allow more."""
+_UNENCLOSED_START: Final = "# A policy for a shared desktop. Use it with `lucid-node share --policy FILE`; "
+"""The start of a policy that the web UI saved up to 0.4.0."""
+_CUT_LINE: Final = re.compile(r"""\[\w*\]?|\w+ ?(= ?("([^"\\]|\\.)*\\?|\[[^\]]*)?)?""")
 _ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
 _OPEN_WHEN_EMPTY: Final = {
     # In the signed record an empty list means "no restriction", the opposite of how it reads.
@@ -121,7 +127,11 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
 
 
 def _is_truncated(text: str) -> bool:
-    return bool(text) and FIRST_LINE.startswith(text[: len(FIRST_LINE)]) and LAST_LINE not in text
+    if not text or LAST_LINE in text:
+        return False
+    if _UNENCLOSED_START.startswith(text[: len(_UNENCLOSED_START)]):
+        return "=" not in text or _CUT_LINE.fullmatch(text.rpartition("\n")[2]) is not None
+    return FIRST_LINE.startswith(text[: len(FIRST_LINE)])
 
 
 def _parse_saved(data: bytes) -> Policy:
@@ -138,6 +148,14 @@ SAVED_POLICY: Final = StateFile(
     "correct it, or run `rm {file}` and create the policy again",
 )
 """A policy that the web UI has saved. `read_policy` refuses a damaged one, and names its wrong lines."""
+
+
+def enclose_saved_policies(folder: Path) -> None:
+    """Add the first and last line to the intact policies of earlier releases, so that any truncation shows."""
+    with reporting_failure(folder.parent, "policies", "the saved policies cannot be protected against truncation"):
+        for file in folder.glob("*.policy"):
+            if SAVED_POLICY.read(file) and (data := file.read_bytes()).startswith(_UNENCLOSED_START.encode()):
+                durable.replace(file, b"\n".join([FIRST_LINE.encode(), data.rstrip(), LAST_LINE.encode(), b""]))
 
 
 def narrow_policy(policy: Policy, name: str, nodes: Iterable[NodeId], visit_lasts: float | None) -> Policy:
