@@ -18,6 +18,7 @@ from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import restart_notice
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
+from node.network_spec.membership import read_next_network
 from node.updates.status import updates
 
 
@@ -46,7 +47,7 @@ def machine_checks() -> dict[str, Check]:
         "libraries": check_system.packages,
         "home and settings": at_home.folder,
         "permissions": check_exposure.permissions,
-        "state files": at_home.check_state_files,
+        "state files": _check_files,
         "background work": at_home.check_failures,
         "key vault": at_home.vault,
         "records": at_home.records_and_redo_log,
@@ -63,6 +64,15 @@ def machine_checks() -> dict[str, Check]:
         "disk": check_system.disk,
         "clock": check_system.clock,
     }
+
+
+def _check_files(home: Home) -> Iterator[Finding]:
+    """Check the state files, and compare them with each other. This is too slow for the health monitor."""
+    from node.lost_files import find_losses  # imports a part of many features
+
+    yield from at_home.check_state_files(home)
+    yield from (Finding("file.lost", message) for message in find_losses(home))
+    read_next_network(home)  # its error becomes a finding
 
 
 def check_daemon(home: Home) -> Iterator[Finding]:

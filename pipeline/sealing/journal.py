@@ -164,6 +164,13 @@ class Recovered:
     """One message per modified or missing record. A truncated last record is not damage."""
 
 
+def has_header(file: Path, stream: Stream, index: int) -> bool:
+    """Return whether a journal starts as its name says, which needs no keys. Raises OSError."""
+    with file.open("rb") as opened:
+        header = opened.read(_HEADER.size)
+    return len(header) == _HEADER.size and _HEADER.unpack(header)[:5] == (b"LUCJ", VERSION, stream, 0, index)
+
+
 def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recovered:
     """Read every record of a journal that authenticates, in one pass over the file in memory. Raises OSError."""
     raw = file.read_bytes()

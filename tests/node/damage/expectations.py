@@ -21,30 +21,41 @@ UNREPORTED = {
         "a lock, whose content does not matter"
     ),
     "ballast:removed,changed admin-log/.reserve:removed,changed": "reserved space, whose content does not matter",
-    "access.local/*:garbled web/codes/*:garbled leaving:garbled network.provisional:garbled": "only its name is read",
+    "access.local/*:garbled web/codes*:garbled leaving:garbled network.provisional:garbled networks/next:garbled": (
+        "only its name is read"
+    ),
     "log:removed,changed crash.txt:removed,changed config.toml.rejected:removed,changed": (
         "written for the owner, and never read"
     ),
     "thumbnails/*:removed,changed": "made again when it is shown",
     "search/revision:changed moved/instance:changed": "any value is valid, and only compared with an earlier one",
     "backups/copies/N/objects-N:changed backups/written-N:changed": "a list in which a damaged line matches nothing",
-    "*onion:garbled": "any 32 bytes are a valid key",
-    "network.next:emptied": "an empty file is the request to move to standalone use",
+    "onion:garbled": "any 32 bytes are a valid key, and this key rotates",
     "version:truncated": "only the line feed is lost",
     "config.toml:truncated torrc:emptied,truncated": "valid text, which the owner may have shortened",
     "names/N:truncated payrolls/N.problem:emptied,truncated portal/*:emptied,truncated": "free text",
-    "journals/N/*:removed,changed": "a crash leaves the same, and `recover` signs the session as interrupted",
+    "journals/N/*:removed,truncated": "a crash leaves the same, and `recover` signs the session as interrupted",
     _removed("search/* history traffic since node-id contacts* alerts/watched moved/[dip]*"): (
         "written again when it is needed"
     ),
     _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.tpm torrc updates"): (
         "the same as after the owner has revoked or removed it"
     ),
-    _removed("alerts/* failures/* jobs/* journals/ moving leaving network.provisional network.next"): (
+    _removed("alerts/* failures/* jobs/* journals/ moving leaving network.provisional network*next"): (
         "the same as after its work has ended"
     ),
-    _removed("admin-log/ backups/* drill eras/* networks/* *onion payrolls/* timestamps/*"): (
-        "nothing else in the directory says that it existed"
+    _removed("timestamps/pending/* payrolls/inbox/* payrolls/N.batch payrolls/N.problem backups/failed-checks"): (
+        "the same as when nothing is waiting"
+    ),
+    _removed("backups/copies/* payrolls/cashbook/* payrolls/received payrolls/due* payrolls/N.payroll"): (
+        "fetched or calculated again when it is needed"
+    ),
+    _removed("backups/ backups/receipts/* backups/written-N drill"): (
+        "the same as after a restore or an upgrade; `doctor` asks for the backup or the test that is then due"
+    ),
+    "payrolls/stages:removed": "reported only if a stage has outdated files; otherwise it is applied again",
+    _removed("backups/access networks/* payrolls/ payrolls/N.taken payrolls/requests/* payrolls/signed/"): (
+        "only some nodes have it, and no other file refers to it"
     ),
 }
 """Damage that `doctor` need not name. All other rules apply."""

@@ -161,8 +161,9 @@ class Sweep:
             yield f"`doctor` does not name the file: {advice}"
 
     def _names(self, case, text):
-        """Return whether a text names the file, something in the directory, or the file's store or log."""
-        paths = [path.parent for path in case.paths] if case.matches("store/?* admin-log/entries/?*") else case.paths
+        """Return whether a text names the file, something in the directory, or the file's collection."""
+        is_collected = case.matches("store/?* admin-log/entries/?* timestamps/N/?*:removed payrolls/signed/?*:removed")
+        paths = [path.parent for path in case.paths] if is_collected else case.paths
         return any(re.search(rf"{re.escape(str(path))}(?![.-]?\w)", text) for path in paths)
 
     def _repair(self, case, advice):

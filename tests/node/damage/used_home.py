@@ -26,7 +26,10 @@ from node.files.failures import report_failure
 from node.health.monitor import check_once
 from node.home.data_directory import Home
 from node.jobs.directory import new_job, update_record
+from node.joining.enrolment import FetchedNetwork
+from node.moving.move import _store_request
 from node.net.contacts import MemberContact, write_contacts
+from node.network_spec.membership import load
 from node.payouts.address_requests.request_files import store_request
 from node.payouts.address_requests.request_slots import sign_address
 from node.payouts.batches.batch import BatchFile, PayrollBatch
@@ -115,12 +118,12 @@ def use_standalone(used):
     onion_seed(home.rpc_onion)
     queue_alert(home, Alert("Test", "a delivered alert"))
     report_failure(home.path, "example", "an example has failed")
+    _export_keys(used)
     with running_daemon(home):
         check_once(home, wall_ms())
         wait_blocking("delivered alert", lambda: any(home.alerts.glob("kept/*.told")))
         assert Thumbnails(home, Recordings(home)).make(bytes.fromhex(used.sessions["held"]))
     queue_alert(home, Alert("Test", "a pending alert"))
-    _export_keys(used)
     (root / "backup").mkdir()
     used.run("backup", "--to", root / "backup", "--init")
     used.run("backup", "check", "--from", root / "backup")
@@ -267,7 +270,7 @@ def _create_network(used, name, *options):
 
 def interrupt_network_move(used):
     _create_network(used, "club", "--no-join")
-    used.home.next_network.write_bytes((used.root / "club").read_bytes())
+    _store_request(used.home, FetchedNetwork(*load(used.root / "club")))
 
 
 def use_network(used):
