@@ -96,6 +96,7 @@ class SearchApi:
         if not config.search_index:
             home.search.remove_all()
         kinds = _kinds(arguments)
+        searcher.skipped.clear()
         searcher.refresh()
         results, following = _page(searcher, in_range, query, kinds, arguments, only) if query.words else ([], None)
         searcher.refresh()  # the search may have removed a damaged index
@@ -106,7 +107,13 @@ class SearchApi:
         if self._ocr != before and config.search_index and status["waiting"]:
             self._on_damage()  # a language may have been installed, which the indexer's scheduler cannot see
         content = arguments["content"] and config.search_index
-        return {"sessions": results, "next": following, "content": content, "index": status}
+        return {
+            "sessions": results,
+            "next": following,
+            "content": content,
+            "incomplete": bool(searcher.skipped),
+            "index": status,
+        }
 
 
 async def _in_range(listed: SearchableSessions, arguments: calls.SearchArguments) -> list[SearchableSession]:

@@ -77,6 +77,7 @@ class SearchResults(TypedDict):
     sessions: Annotated[list[SessionHits], "Newest first."]
     next: Annotated[str | None, "The value of `after` for the next page; null on the last page."]
     content: Annotated[bool, "Whether the search index was used: it is on, and you may watch recordings."]
+    incomplete: Annotated[bool, "Whether an unreadable index file was left out. `index.failures` names it."]
     index: SearchIndexStatus
 
 

@@ -26,7 +26,9 @@ from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 _LABEL: Final = b"lucid/search/v1"
 INDEXING: Final = "search-index"
 """The activity under which a failure of background indexing is reported."""
-SEARCH_REVISION: Final = StateFile("search/revision", bytes, OnDamage.REBUILD, "the search index cannot be used")
+SEARCH_REVISION: Final = StateFile(
+    "search/revision", bytes, OnDamage.REBUILD, "searching is slower, and indexing may fail"
+)
 _SUMMARY: Final = "summary"
 _KEY_ID_BYTES: Final = 8
 _SALT_BYTES: Final = 16
@@ -93,9 +95,9 @@ class SearchIndexFiles:
         self._keys = {key_id(master): RecordKey.derive(_LABEL, master, _LABEL) for master in masters}
         self._newest = key_id(masters[-1])
 
-    def revision(self) -> bytes:
-        """Return a value that changes whenever a summary has been written."""
-        return SEARCH_REVISION.read_strictly(self.directory.revision) or b""
+    def revision(self) -> bytes | None:
+        """Return a value that changes whenever a summary has been written, or None if it is absent or unreadable."""
+        return SEARCH_REVISION.read(self.directory.revision)
 
     def stamp(self, session: SessionId) -> tuple[int, int, int] | None:
         """Return a value that changes with a session's summary, or None if it has none."""
@@ -106,7 +108,7 @@ class SearchIndexFiles:
         return status.st_ino, status.st_size, status.st_mtime_ns
 
     def summary(self, session: SessionId) -> IndexedSession | None:
-        """Return a session's summary. Return None if it is missing or unreadable, so that the session is indexed."""
+        """Return a session's summary. Return None if it is missing or damaged, so that the session is indexed."""
         try:
             fields = decode(self._read(session, _SUMMARY))
         except MalformedError:

@@ -6,6 +6,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
+from node.exits import reason
 from node.search.calls import CONTENT_KINDS, IndexingFailure, SearchHit, SearchIndexStatus, SessionHits
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles
 from node.search.matching import SearchQuery
@@ -31,21 +32,38 @@ class Searcher:
         self._summaries = dict[SessionId, IndexedSession]()
         self._stamps = dict[SessionId, object]()
         self._revision: bytes | None = None
+        self._unreadable_summaries = dict[SessionId, str]()
+        self.skipped = dict[SessionId, str]()
+        """Why a search left out some of a session's index. Clear it before each search."""
 
     def refresh(self) -> None:
-        """Read the summaries that have changed. Raises OSError."""
+        """Read the summaries that have changed. Raises OSError if the index cannot be listed."""
         revision = self._files.revision()
-        if revision == self._revision:
-            return
-        stamps: dict[SessionId, object] = {name: self._files.stamp(name) for name in self._files.directory.sessions()}
-        for session in self._stamps.keys() | stamps.keys():
-            if self._stamps.get(session) != stamps.get(session):
-                self._checkpoint()
-                self._summaries.pop(session, None)
-                if (summary := self._files.summary(session)) is not None:
-                    self._summaries[session] = summary
-                self._stamps[session] = stamps.get(session)
+        sessions = set(self._unreadable_summaries)
+        if revision is None or revision != self._revision:
+            sessions |= self._stamps.keys() | self._files.directory.sessions()
+        for session in sessions:
+            try:
+                self._refresh_summary(session)
+            except OSError as error:
+                self._unreadable_summaries[session] = self._describe(session, error)
+            else:
+                self._unreadable_summaries.pop(session, None)
         self._revision = revision
+
+    def _refresh_summary(self, session: SessionId) -> None:
+        if self._stamps.get(session) != (stamp := self._files.stamp(session)):
+            self._checkpoint()
+            self._summaries.pop(session, None)
+            if (summary := self._files.summary(session)) is not None:
+                self._summaries[session] = summary
+            self._stamps[session] = stamp
+
+    def _describe(self, session: SessionId, error: OSError) -> str:
+        return (
+            f"{error.filename or self._files.directory.of(session)} cannot be read ({reason(error)}): "
+            "check its owner and permissions, or run `lucid-node search --rebuild`"
+        )
 
     def search_all(
         self, sessions: Sequence[SearchableSession], query: SearchQuery, kinds: Collection[str], limit: int
@@ -73,18 +91,25 @@ class Searcher:
         summary = self._summaries.get(session.session)
         if session.guests and (summary is None or not summary.has_events):
             yield from (AnnotationText("guest", None, "", "", guest=guest) for guest in session.guests)
-        if summary is None or all(kind not in kinds for kind in CONTENT_KINDS):
+        if any(kind in kinds for kind in CONTENT_KINDS):
+            yield from (entry for entry in self._find_in_index(session.session, query) if entry.kind in kinds)
+
+    def _find_in_index(self, session: SessionId, query: SearchQuery) -> Iterator[SearchEntry]:
+        if problem := self._unreadable_summaries.get(session):
+            self.skipped[session] = problem
+        if (summary := self._summaries.get(session)) is None:
             return
         for number, bits in enumerate(summary.filters):
             if query.may_match(bits):
                 self._checkpoint()
                 try:
-                    entries = self._files.find_in_part(session.session, number, query)
+                    yield from self._files.find_in_part(session, number, query)
+                except OSError as error:
+                    self.skipped[session] = self._describe(session, error)
                 except MalformedError:
-                    self._files.directory.remove(session.session)
+                    self._files.directory.remove(session)
                     self._on_damage()
                     return
-                yield from (entry for entry in entries if entry.kind in kinds)
 
     def _format(self, session: SearchableSession, query: SearchQuery, hits: list[_Hit], limit: int) -> SessionHits:
         return {
@@ -116,6 +141,7 @@ class Searcher:
     def status(self, sessions: Sequence[SearchableSession], *, enabled: bool, ocr: OcrState) -> SearchIndexStatus:
         """Count the indexed sessions and the others."""
         indexed = unclosed = waiting = 0
+        unreadable = self._unreadable_summaries | self.skipped
         failures = dict[str, IndexingFailure]()
         for session in sessions:
             summary = self._summaries.get(session.session)
@@ -123,9 +149,9 @@ class Searcher:
                 continue
             if not session.is_closed:
                 unclosed += 1
-            elif summary is not None and summary.problem:
-                first = IndexingFailure(reason=summary.problem, sessions=0, newest=session.session.hex())
-                failures.setdefault(summary.problem, first)["sessions"] += 1
+            elif problem := unreadable.get(session.session, "" if summary is None else summary.problem):
+                first = IndexingFailure(reason=problem, sessions=0, newest=session.session.hex())
+                failures.setdefault(problem, first)["sessions"] += 1
             elif summary is not None and summary.is_finished and not summary.lacks(ocr.languages):
                 indexed += 1
             else:

@@ -62,8 +62,10 @@ def _search(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(line)
     for line in _status_lines(results["index"], always=not query):
         console.say(line)
+    if is_incomplete := results.get("incomplete"):  # the daemon may be of an earlier release
+        console.warn("the result is incomplete, because a part of the search index cannot be read")
     console.result(results)
-    return DONE
+    return UNAVAILABLE if is_incomplete else DONE
 
 
 def _register(opened: "OpenHome", annotations: "Annotations", control: "ControlServer") -> None:

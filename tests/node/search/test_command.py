@@ -155,6 +155,23 @@ def test_a_damaged_index_is_reported_as_waiting_and_rebuilt(name: str, home: Pat
     assert index(typed) == len(hits(typed, "rsync")) == 1
 
 
+@pytest.mark.parametrize("name", ["summary", "0", "../revision"])
+def test_an_unreadable_file_leaves_the_rest_searchable(name, home, typed):
+    file = Home(home).search.path / add(home, "one", trail=TRAIL) / name
+    intact = add(home, "two", trail=TRAIL)
+    index(typed)
+    file.unlink()
+    file.mkdir()  # root could read a file without permissions
+    if name != "../revision":
+        code, results, error = typed("search", "rsync")
+        assert (code, results["incomplete"], "incomplete" in error) == (3, True, True)
+        assert [session["session"] for session in results["sessions"]] == [intact]
+        assert str(file) in results["index"]["failures"][0]["reason"]
+        assert hits(typed, "rsync", "--session", intact)
+        assert typed("search", "--rebuild")[0] == 0
+    assert len(hits(typed, "rsync")) == 2
+
+
 def test_a_missing_chunk_fails_one_session_until_it_is_back(home: Path, typed: Typed) -> None:
     made = trio.run(add_session, Home(home), "broken")
     add(home, "intact")
