@@ -404,10 +404,9 @@ def _period(text: str, now: datetime, zone: tzinfo | None, *, strict: bool) -> t
     if month := re.fullmatch(r"(\d{4})-(0[1-9]|1[0-2])", plain):
         begin = datetime(int(month[1]), int(month[2]), 1, tzinfo=zone)
         return begin, (begin + 31 * day).replace(day=1)
-    if re.fullmatch(r"[\d./-]+\+[\d:]+", plain):  # `fromisoformat` would take the offset for a time of day
-        raise ArgumentTypeError(f"{text!r} has an offset but no time: write one such as 2026-12-31T00:00+10:00")
+    with_time = re.sub(r"^([\d./-]+)\+", r"\1T00+", text)  # `fromisoformat` would take a day's offset for its time
     try:
-        moment = datetime.fromisoformat(_iso(text.removesuffix(" UTC")))
+        moment = datetime.fromisoformat(_iso(with_time.removesuffix(" UTC")))
     except ValueError as error:
         if re.search(r"\d.*[^\W\d]$", plain):
             return (ago := now - timedelta(seconds=duration(plain.removesuffix("ago")))), ago

@@ -43,6 +43,7 @@ def in_sydney(monkeypatch):
     [
         ("2026-06-30", "utc", "2026-06-30T00:00", 24 * 60),
         *[("2026-06-30", zone, "2026-06-29T14:00", 24 * 60) for zone in ("australia/sydney", "UTC+10", "+1000")],
+        *[(f"2026-06-30+{offset}", "UTC-5", "2026-06-29T14:00", 24 * 60) for offset in ("10:00", "1000", "10")],
         ("2026-06-30", "GMT-3:30", "2026-06-30T03:30", 24 * 60),
         *[("2026-04-05", zone, "2026-04-04T13:00", 25 * 60) for zone in ("Australia/Sydney", "local")],
         *[("2026-10-04", zone, "2026-10-03T14:00", 23 * 60) for zone in ("Australia/Sydney", "local")],
@@ -71,7 +72,7 @@ def test_today_is_the_day_in_the_named_zone():
         *[("today", zone, "ambiguous") for zone in ("EST", "AEST", "Etc/GMT+10")],
         ("2026-04-05 02:30", "local", "clocks change"),
         ("2026-10-04 02:30", "Australia/Sydney", "clocks change"),
-        ("2026-06-30+10:00", "UTC", "no time"),
+        ("2026-06-30+25:00", "UTC", "not a date"),
         ("9999-12-31", "UTC", "out of range"),
     ],
 )
