@@ -40,6 +40,8 @@ COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
 DAMAGED: Final = "damaged"
 """The note that lists the objects found damaged, which the next backup uploads again."""
+_NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
+"""Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
 
 Entry = TypeVar("Entry")
 
@@ -196,8 +198,8 @@ class DestinationCache:
 
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
-        what = f"the list of the damaged objects at {self._store.title} cannot be saved"
-        with reporting_failure(self._root, "backup-damaged", what) if kind == DAMAGED else suppress(OSError):
+        what = f"the results for the next backup at {self._store.title} cannot be saved"
+        with reporting_failure(self._root, f"backup-{kind}", what) if kind in _NEEDED_NOTES else suppress(OSError):
             if (listed := list(names)) != self.read_note(kind):
                 _replace(self._folder / f"{kind}.json", json.dumps(listed).encode())
 

@@ -9,6 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from node.backup.destinations.cache import DestinationCache
 from node.backup.last_run import SCRUB, save_check
 from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
@@ -138,7 +139,7 @@ def test_failed_writes_are_reported_until_a_backup_stores_them(machine, monkeypa
         assert machine.backup().code == 0
         save_check(machine.home.backups, SCRUB, "damage")
     expected = {"backup-access", "backup-destinations", "backup-receipt", "backup-status", "check-result"}
-    assert load_failures(machine.path).keys() == expected
+    assert load_failures(machine.path).keys() == expected | {"backup-lock", "backup-covered"}
     assert machine.backup().code == 0
     assert not load_failures(machine.path)
 
@@ -205,4 +206,18 @@ def test_failed_erasure_is_reported_until_it_succeeds(machine, monkeypatch):
     monkeypatch.setattr(scheduler, "erase", erase)
     trio.run(run, clock=MockClock(autojump_threshold=0))
     assert reported == [[], ["the process failed"]]
+    assert not load_failures(machine.path)
+
+
+@pytest.mark.parametrize("kind", ["damaged", "covered", "lock"])
+def test_an_unusable_cache_is_reported_and_stops_nothing(machine, kind):
+    cache = DestinationCache(BackupPaths.of(machine.home), Mock(title="/disk"))
+    machine.home.backups.mkdir(exist_ok=True)
+    (obstacle := machine.home.backups / "copies").touch()
+    cache.save_note(kind, ["name"])
+    assert list(load_failures(machine.path)) == [f"backup-{kind}"]
+    assert cache.cached_snapshots() == set()
+    assert str(obstacle) in str(list(check_state_files(machine.home)))
+    obstacle.unlink()
+    cache.save_note(kind, ["name"])
     assert not load_failures(machine.path)
