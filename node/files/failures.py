@@ -13,7 +13,7 @@ from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.home.ownership import as_owner
 from pipeline import durable
 
-_DIRECTORY: Final = "failures"
+FAILURES_DIRECTORY: Final = "failures"
 
 
 def _parse(data: bytes) -> str:
@@ -22,7 +22,9 @@ def _parse(data: bytes) -> str:
     return data.decode().strip()
 
 
-FAILURE: Final = StateFile(f"{_DIRECTORY}/*", _parse, OnDamage.IGNORE, "the failure that it describes is unknown")
+FAILURE: Final = StateFile(
+    f"{FAILURES_DIRECTORY}/*", _parse, OnDamage.IGNORE, "the failure that it describes is unknown"
+)
 
 
 @contextmanager
@@ -44,7 +46,7 @@ def reporting_failure(root: Path, activity: str, what: str) -> Iterator[None]:
 
 def report_failure(root: Path, activity: str, message: str) -> None:
     """Store the message of a failed activity. Repeating the same message writes nothing."""
-    file = root / _DIRECTORY / activity
+    file = root / FAILURES_DIRECTORY / activity
     if FAILURE.read(file) == message:
         return
     try:
@@ -57,7 +59,7 @@ def report_failure(root: Path, activity: str, message: str) -> None:
 
 def clear_failure(root: Path, activity: str) -> None:
     """Stop reporting an activity's failure."""
-    file = root / _DIRECTORY / activity
+    file = root / FAILURES_DIRECTORY / activity
     try:
         if file.exists():  # a read-only disk also refuses to remove an absent file
             with as_owner(root):
@@ -69,9 +71,9 @@ def clear_failure(root: Path, activity: str) -> None:
 def load_failures(root: Path) -> dict[str, str]:
     """Return the message of each activity whose last attempt failed."""
     try:
-        return {file.name: message for file, message in FAILURE.read_all(root / _DIRECTORY)}
+        return {file.name: message for file, message in FAILURE.read_all(root / FAILURES_DIRECTORY)}
     except DamagedFileError as error:
-        return {_DIRECTORY: str(error)}
+        return {FAILURES_DIRECTORY: str(error)}
 
 
 def _log(activity: str, message: str) -> None:

@@ -5,8 +5,8 @@ names it, because node/state_catalog.py lists every declaration.
 """
 
 import os
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, field
 from enum import StrEnum
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -41,6 +41,25 @@ class DamagedConfigurationError(DamagedFileError, UsageError):
     """Damage that has the exit code of a configuration error, because starting again cannot help."""
 
     code = USAGE
+
+
+@dataclass(frozen=True, slots=True)
+class DamageScan:
+    """One search for damage, which may leave out the files that an earlier one found intact."""
+
+    changed_since_ms: int = 0
+    damaged_before: Collection[Path] = ()
+    damaged: set[Path] = field(default_factory=set)
+    """Collects the damaged files and directories."""
+
+    def includes(self, file: Path) -> bool:
+        """Return whether a file has to be read."""
+        if self.damaged_before and any(path in self.damaged_before for path in (file, *file.parents)):
+            return True
+        try:
+            return file.stat().st_ctime * 1000 >= self.changed_since_ms
+        except OSError:
+            return True
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,19 +113,21 @@ class StateFile(Generic[Content_co]):
             if (content := self.read(file)) is not None:
                 yield file, content
 
-    def find_damage(self, root: Path) -> Iterator[DamagedFileError]:
+    def find_damage(self, root: Path, scan: DamageScan | None = None) -> Iterator[DamagedFileError]:
         """Yield an error for each damaged file of this kind in a data directory."""
-        return self._find_damage(root, self.pattern.split("/"))
+        return self._find_damage(root, self.pattern.split("/"), scan or DamageScan())
 
-    def _find_damage(self, path: Path, names: list[str]) -> Iterator[DamagedFileError]:
+    def _find_damage(self, path: Path, names: list[str], scan: DamageScan) -> Iterator[DamagedFileError]:
         try:
             if not names:
-                self.read_strictly(path)
+                if scan.includes(path):
+                    self.read_strictly(path)
                 return
             for match in self._matches(path, names[0]):
                 if len(names) == 1 or match.name == names[0] or os.path.isdir(match):
-                    yield from self._find_damage(match, names[1:])
+                    yield from self._find_damage(match, names[1:], scan)
         except DamagedFileError as error:
+            scan.damaged.add(path)
             yield error
 
     def _matches(self, directory: Path, pattern: str) -> list[Path]:

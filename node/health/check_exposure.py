@@ -54,7 +54,7 @@ def _unreadable(home: Home) -> Iterator[Finding]:
     if paths:
         others = f" and {len(paths) - 1} more" if paths[1:] else ""
         remedy = f"run `chmod -R u+rwX {shell_word(os.path.commonpath(paths))}`"
-        yield Finding("file.damaged", f"{paths[0]}{others} cannot be read (permission denied): {remedy}")
+        yield Finding("file.unusable", f"{paths[0]}{others} cannot be read (permission denied): {remedy}")
 
 
 def readonly(home: Home) -> Iterator[Finding]:

@@ -1,6 +1,6 @@
 """Checks of the data directory: its disk, settings, keys, records and backups."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -22,7 +22,7 @@ from node.console import format_count, shell_word, size
 from node.control.client import answers
 from node.exits import CommandError, reason
 from node.files.failures import load_failures
-from node.files.state_file import OnDamage
+from node.files.state_file import DamageScan, OnDamage
 from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, newest_rows, protection_status
 from node.home import mounts
@@ -66,20 +66,22 @@ def folder(home: Home) -> Iterator[Finding]:
         yield Finding("home.invalid", str(error), stops=True)
 
 
-def check_state_files(home: Home) -> Iterator[Finding]:
+def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:
     """Name each damaged state file. For a kind with many damaged files, name the first ones and count the others."""
     from node.state_catalog import STATE_FILES  # imports a part of every feature
 
     for kind in (*STATE_FILES, HISTORY):
-        messages = [str(error) for error in kind.find_damage(home.path)]
+        messages = [str(error) for error in kind.find_damage(home.path, scan)]
         if others := len(messages[NAMED_FILES:]):
             files = format_count(others, "more file is", "more files are")
             messages[NAMED_FILES:] = [f"{files} damaged in {home.path / kind.pattern}: check the disk with `dmesg`"]
         for message in messages:
             if kind.on_damage is OnDamage.REBUILD:
                 yield Finding("file.rebuildable", message)
+            elif kind.on_damage is OnDamage.IGNORE:
+                yield Finding("file.unusable", message)
             else:
-                yield Finding("file.damaged", message, stops=kind.on_damage is OnDamage.REFUSE)
+                yield Finding("file.damaged", message, stops=True)
     yield from _missing_files(home)
 
 
@@ -87,7 +89,7 @@ def _missing_files(home: Home) -> Iterator[Finding]:
     """Name the files that must have been removed, and without which the node would silently do less."""
     if home.vault.exists() and home.version.exists() and not file_size(home.settings):
         yield Finding(
-            "file.damaged",
+            "file.unusable",
             f"{home.settings} is missing or empty, so all settings have their defaults, including backups and alerts: "
             f"restore it, or accept that with `echo '# defaults' > {shell_word(home.settings)}`",
         )
@@ -102,10 +104,10 @@ def check_failures(home: Home) -> Iterator[Finding]:
         yield Finding("work.failed", message)
 
 
-def vault_file(home: Home) -> Iterator[Finding]:
-    """Check that the key vault exists and can be read."""
+def vault_file(home: Home) -> Generator[Finding, None, bool | None]:
+    """Check that the key vault exists and can be read. If so, return whether it has a passphrase."""
     try:
-        needs_passphrase(home.vault.read_bytes())
+        return needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
         advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
         if home.redo.exists():  # new keys would decrypt none of its sessions
@@ -120,16 +122,17 @@ def vault_file(home: Home) -> Iterator[Finding]:
         is_malformed = isinstance(error.__cause__, MalformedError)
         message = f"{home.vault} is damaged ({error.__cause__}): {remedy}" if is_malformed else f"{home.vault}: {error}"
         yield Finding("vault.damaged", message, stops=True)
+    return None
 
 
 def vault(home: Home) -> Iterator[Finding]:
     """Check that the key vault is readable, is current and is protected by a passphrase."""
-    if findings := list(vault_file(home)):
-        yield from findings
+    has_passphrase = yield from vault_file(home)
+    if has_passphrase is None:
         return
     if is_missing_keys(home.records):
         yield Finding("vault.outdated", KEYS_MISSING)
-    if not needs_passphrase(home.vault.read_bytes()):
+    if not has_passphrase:
         remedy = "set a passphrase with `lucid-node keys change-passphrase`"
         yield Finding("vault.plaintext", f"the keys are stored unencrypted: {remedy}")
     elif recovery.is_only_here(recovery.GENERATED):
@@ -235,7 +238,7 @@ def _check_bucket_keys(home: Home) -> Iterator[Finding]:
         read_keys(str(home.backup_keys))
     except CommandError:
         remedy = "enter the bucket's keys again on the web UI's Backups page"
-        yield Finding("file.damaged", f"{home.backup_keys} is missing or damaged, so backups fail: {remedy}")
+        yield Finding("file.unusable", f"{home.backup_keys} is missing or damaged, so backups fail: {remedy}")
 
 
 def _left_out(home: Home) -> Iterator[str]:

@@ -11,6 +11,7 @@ The anomaly checks read only the newest sessions.
 """
 
 import math
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +20,7 @@ from functools import partial
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote, unquote_to_bytes
 
 import trio
 
@@ -36,6 +38,7 @@ from node.console import format_count, format_time, size, span
 from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.files.failures import clear_failure, report_failure
+from node.files.state_file import DamageScan
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
@@ -75,6 +78,10 @@ SESSIONS: Final = 1_000
 _OPEN: Final = "open "
 """The key prefix, followed by a session ID, with which the stored health state remembers that a session was open."""
 _OPEN_KEY: Final = re.compile(_OPEN + "([0-9a-f]{64})")
+_DAMAGED: Final = "damaged "
+"""The key prefix, followed by a quoted path, of a state file that the next check reads even if it is unchanged."""
+_FILE_TIME_SLACK_MS: Final = 2_000
+"""File systems round their timestamps down."""
 
 
 def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[list[Alert], dict[str, int]]:
@@ -169,7 +176,9 @@ def check_once(home: Home, now: Millis) -> HealthState:
     status = None
     with suppress(CommandError, OSError):  # for example a damaged store, which its own check reports
         status = status_of(home)
-    findings = _problems(home, status, before, now)
+    scanned = wall_ms()
+    scan = _next_scan(home, before.figures, scanned)
+    findings = _problems(home, status, before, now, scan)
     if status is not None and status["running"]:
         with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
             record_sample(home.history, now, _sample(home, status))
@@ -191,6 +200,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
         figures |= measured
+    figures = _with_scan(home, figures, scan, scanned)
     with suppress(CommandError):  # invalid settings or a damaged file, whose alert must still be sent
         if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
             if text := report(collect_report_data(home, now)):
@@ -202,12 +212,33 @@ def check_once(home: Home, now: Millis) -> HealthState:
     return after
 
 
-def _problems(home: Home, status: NodeStatus | None, before: HealthState, now: Millis) -> dict[str, str]:
+def _next_scan(home: Home, figures: Mapping[str, int], now: Millis) -> DamageScan:
+    """Select the changed and the damaged state files, because parsing years of payrolls takes seconds.
+
+    Once a week all are selected, because a failing disk changes no timestamp.
+    """
+    last = figures.get("scanned", 0)
+    if now < last or now // WEEK_MS != last // WEEK_MS:
+        return DamageScan()
+    names = (unquote_to_bytes(key.removeprefix(_DAMAGED)) for key in figures if key.startswith(_DAMAGED))
+    return DamageScan(last - _FILE_TIME_SLACK_MS, {home.path / os.fsdecode(name) for name in names})
+
+
+def _with_scan(home: Home, figures: Mapping[str, int], scan: DamageScan, started: Millis) -> dict[str, int]:
+    """Return the figures with the result of this scan in place of the previous one."""
+    others = {key: value for key, value in figures.items() if not key.startswith(_DAMAGED)}
+    damaged = {_DAMAGED + quote(bytes(path.relative_to(home.path))): 1 for path in scan.damaged}
+    return others | damaged | {"scanned": started}
+
+
+def _problems(
+    home: Home, status: NodeStatus | None, before: HealthState, now: Millis, scan: DamageScan
+) -> dict[str, str]:
     """Run the checks, and return the message for each code that they report."""
     checks: dict[str, Check] = {
         "home": at_home.folder,
         "permissions": check_exposure.readonly,
-        "state files": at_home.check_state_files,
+        "state files": partial(at_home.check_state_files, scan=scan),
         "background work": at_home.check_failures,
         "key vault": at_home.vault_file,
         "records": at_home.records,

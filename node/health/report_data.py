@@ -31,6 +31,7 @@ _BEYOND_THE_HEAD: Final = 1 << 62
 def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     """Collect the node's activity in the last `days` days for its report. Raises CommandError."""
     since = now - days * DAY_MS
+    joined_network(home)  # with a damaged network file, the report would show no rewards
     status = status_of(home)
     files = chunks_of(home)
     sessions = list[PastSession]()

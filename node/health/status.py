@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final, Literal, TypedDict, cast
@@ -22,6 +22,7 @@ from node.backup.last_run import (
 from node.console import format_count
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, answers, ask
 from node.files.failures import load_failures
+from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network, ledger_mode_of
@@ -95,13 +96,18 @@ class ProtectionStatus(TypedDict):
     """The problems of the backups, by the code under which `doctor` reports them."""
 
 
-class StoredStatus(_StoreStatus, _WaitingPayouts, ProtectionStatus):
+class _LedgerStatus(TypedDict):
+    ledger: str
+    ledgers: list[LedgerSpan]
+    network_damage: str | None
+    """Why the network file cannot be used, with the remedy. `ledger` is then "unknown"."""
+
+
+class StoredStatus(_StoreStatus, _LedgerStatus, _WaitingPayouts, ProtectionStatus):
     """The status fields that always come from disk."""
 
-    ledger: str
     payout_problems: list[PayoutProblem]
     payouts_due: list[DuePeriod]
-    ledgers: list[LedgerSpan]
     backup: BackupSummary | None
     damage: str | None
     """The warning about what `scrub` has not repaired."""
@@ -168,7 +174,9 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
 
 def _on_disk(home: Home) -> _DiskStatus:
     """Return the status fields that can be read without a daemon."""
-    terms = joined_network(home)
+    terms = None
+    with suppress(DamagedFileError):  # reported as `network_damage`
+        terms = joined_network(home)
     held = ReplicaFiles(home.replicas)
     return {
         "network": None if terms is None else terms.genesis.name,
@@ -318,8 +326,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     return {
         **_store_status(home),
-        "ledger": ledger_mode_of(home),
-        "ledgers": ledger_spans(joined_network(home)),
+        **_ledger_status(home),
         **_payouts(home),
         **protection_status(home, backups),
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
@@ -329,6 +336,13 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         "failed_work": load_failures(home.path),
         "alerts": [*load_health_state(home).firing],
     }
+
+
+def _ledger_status(home: Home) -> _LedgerStatus:
+    try:
+        return {"ledger": ledger_mode_of(home), "ledgers": ledger_spans(joined_network(home)), "network_damage": None}
+    except DamagedFileError as error:
+        return {"ledger": "unknown", "ledgers": [], "network_damage": str(error)}
 
 
 def _store_status(home: Home) -> _StoreStatus:

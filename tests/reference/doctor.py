@@ -143,7 +143,7 @@ CODES: Final = {
             "A state file is damaged or unreadable. Whatever needs it is refused.",
             "Follow the message, which names the file and its remedy.",
         ),
-        ("file.damaged", WARN, "The node runs without a damaged or missing file.", "Follow the message."),
+        ("file.unusable", WARN, "The node runs without a damaged, unreadable or missing file.", "Follow the message."),
         ("file.rebuildable", WARN, "A file that Lucid rebuilds is damaged or unreadable.", "Wait, or remove the file."),
         (
             "work.failed",

@@ -61,6 +61,6 @@ def test_every_doctor_code_is_documented_with_its_severity() -> None:
     for file in (ROOT / "node").rglob("*.py"):
         if not file.relative_to(ROOT).as_posix().startswith(NOT_DOCTOR) and "Finding(" in (source := file.read_text()):
             cases += findings_in(source)
-    explained = {(code, severity == doctor.FAIL) for rows in doctor.CODES.values() for code, severity, _, _ in rows}
-    assert {code for code, _ in cases} == {code for code, _ in explained}
-    assert [code for code, stops in cases if stops is not None and (code, stops) not in explained] == []
+    explained = {code: severity == doctor.FAIL for rows in doctor.CODES.values() for code, severity, _, _ in rows}
+    assert {code for code, _ in cases} == explained.keys()
+    assert [code for code, stops in cases if stops not in {None, explained[code]}] == []

@@ -26,9 +26,12 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     optional = _access_check(home, is_offline=args.offline) | _tron_check(home, is_offline=args.offline)
     diagnosis = run_checks(home, _checks(args.display, args.passphrase_file) | optional)
+    first_reported_by = dict[str, str]()
     for name, findings in diagnosis:
         for finding in findings:
-            console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
+            first = first_reported_by.setdefault(finding.mend, name)
+            message = finding.mend if first == name else f'see "{first}" above'
+            console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {message}")
         if findings:
             continue
         if name == "backup" and _has_no_backup(home):
@@ -84,8 +87,11 @@ def _access_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
     """Return the check of unattended access, if it was ever set up."""
     if not (os.path.exists(home.access) or os.path.exists(home.access_on)):
         return {}
+    from node.access.devices import ACCESS_RECORD
     from node.access.diagnosis import check_unattended_access
 
+    if any(ACCESS_RECORD.find_damage(home.path)):
+        return {}  # reported by the check of the state files
     return {"unattended access": partial(check_unattended_access, is_offline=is_offline)}
 
 

@@ -40,6 +40,7 @@ LEDGER: Final = {
     "none": "this network has no payouts",
     "sandbox": "payouts use test USDT, which has no value",
     "mainnet": "payouts use real USDT on TRON's mainnet",
+    "unknown": "unknown",
 }
 
 
@@ -49,6 +50,8 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     status = status_of(home, backups)
     if status["running"] and not status["network"]:
         lines = _standalone_lines(status, backups)
+    elif status["running"] and status["network_damage"]:
+        lines = _running_lines(status, backups, epoch_number, verbose=args.verbose)
     elif status["running"]:
         is_isolated = reaches_no_member(home, status)
         lines = _running_lines(
@@ -61,7 +64,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     if status["running"] and (notice := restart_notice(status)):
         console.warn(notice)
     console.result(status if status["network"] else {**status, "network": None, "network_id": None})
-    return DONE if status["running"] else UNAVAILABLE
+    return DONE if status["running"] and not status["network_damage"] else UNAVAILABLE
 
 
 def _running_lines(
@@ -185,10 +188,14 @@ def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number, *, verbose: 
 
 def _stopped_lines(status: StoppedStatus, backups: KnownBackups) -> Iterator[str]:
     yield f"node       {status['reason']}"
-    yield f"network    {status['network'] or NO_NETWORK}"
-    yield from _replica_lines(status) if status["network"] else _disk_lines(status)
+    yield f"network    {status['network'] or ('unknown' if status['network_damage'] else NO_NETWORK)}"
+    yield from _replica_lines(status) if _has_network(status) else _disk_lines(status)
     yield from _sessions(status, backups)
     yield from _attention_lines(status)
+
+
+def _has_network(status: NodeStatus) -> bool:
+    return bool(status["network"] or status["network_damage"])
 
 
 def _disk_lines(status: NodeStatus) -> Iterator[str]:
@@ -223,7 +230,7 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
 
 def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
     missing = f", {status['sessions_missing']} not restored yet" if status["sessions_missing"] else ""
-    has_network = bool(status["network"])
+    has_network = _has_network(status)
     levels = describe_totals(status["protection"], has_network=has_network)
     count = status["sessions"] if has_network else sum(status["protection"][level] for level in LEVELS)
     yield f"sessions   {count}{': ' if levels else ''}{levels}{missing}"
@@ -233,7 +240,7 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
             f"copies     {wanted} of each session, one on each other member that offers disk space and may store it; "
             f"up to {REPLICAS} as more members join"
         )
-    if status["replicas_owed"] and status["network"]:
+    if status["replicas_owed"] and has_network:
         yield (
             f"pending    {format_count(status['replicas_owed'], 'replica')} of "
             f"{format_count(status['chunks_owed'], 'chunk')} "
@@ -312,8 +319,8 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         yield f"alerts     {', '.join(status['alerts'])}: `lucid-node alerts` shows details"
     if status["records_behind"] and not status["running"]:
         yield "records    the store is out of date: run `lucid-node recover`"
-    if status["damage"]:
-        yield f"damage     {status['damage']}"
+    for damage in filter(None, (status["network_damage"], status["damage"])):
+        yield f"damage     {damage}"
     for message in status["failed_work"].values():
         yield f"failed     {message}"
     if status["keys_missing"]:
@@ -349,7 +356,7 @@ def define_status(parser: CommandParser) -> None:
     """Define `lucid-node status`."""
     parser.describe(
         not_logged(status),
-        "If the node is not running, shows the state on disk and exits with 3.",
+        "If the node is not running, shows the state on disk and exits with 3. A damaged network file also gives 3.",
         examples=["lucid-node status", "lucid-node status --json"],
     )
     parser.add_argument("--verbose", action="store_true", help="also show the mesh, the next leader, queues and logs")

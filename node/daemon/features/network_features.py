@@ -9,7 +9,7 @@ from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
 from node.daemon.storage_policy import storage_policy
 from node.daemon.voter_api import VoterApi
-from node.exits import CommandError
+from node.exits import CommandError, reason
 from node.files.failures import reporting_failure
 from node.joining.welcome import MEMBERS_MAX, PROTOCOL, Welcome, serve_welcome
 from node.net.contacts import MemberContact, read_contacts, with_directory, with_invited, write_contacts
@@ -137,6 +137,7 @@ class ContactsFeature:
         self._home = context.opened.home
         self._contacts = read_contacts(self._home.contacts)
         self._saved: tuple[MemberContact, ...] | None = None
+        self._has_warned = False
         context.swarm.serve_streams(PROTOCOL, partial(serve_welcome, context.network, self._welcome), 1)
 
     async def start(self, tasks: SupervisedTasks) -> None:
@@ -164,11 +165,18 @@ class ContactsFeature:
     def _save(self, invited: tuple[MemberContact, ...]) -> None:
         """Write the contacts if they have changed, and delete the invitation's file once it is merged. Blocks."""
         with reporting_failure(self._home.path, "contacts", "the members' addresses cannot be saved"):
-            if self._contacts != self._saved:
-                write_contacts(self._home.contacts, self._contacts)
-                self._saved = self._contacts
-            if invited and invited == read_contacts(self._home.invited):
-                self._home.invited.unlink(missing_ok=True)
+            try:
+                if self._contacts != self._saved:
+                    write_contacts(self._home.contacts, self._contacts)
+                    self._saved = self._contacts
+                if invited and invited == read_contacts(self._home.invited):
+                    self._home.invited.unlink(missing_ok=True)
+            except OSError as error:
+                if not self._has_warned:
+                    remedy = f"check the free space and the permissions of {self._home.path}"
+                    self._context.log.warning("contacts.unsaved", reason=reason(error), mend=remedy)
+                self._has_warned = True
+                raise
 
     def _welcome(self) -> Welcome:
         """Return the installed network file, which may be newer than the running one, and the members' addresses."""

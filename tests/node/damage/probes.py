@@ -81,7 +81,7 @@ def command_probes(used):
 
     reading = f"{STORE} {CHUNKS} {NETWORK} {FORMER_NETWORKS}"
     return [
-        Probe("status", status, needs=f"{STORE} {SETTINGS} {NETWORK}"),
+        Probe("status", status, needs=f"{STORE} {SETTINGS}"),
         command("sessions", rows, needs=f"{STORE} {KEYS} {NETWORK}"),
         command("verify {held}", needs=f"{reading} {SETTINGS} timestamps/*", checks="chunks/N/N:changed,unreadable"),
         command("verify log", needs="admin-log/* node-id", checks="admin-log/entries/*"),

@@ -3,12 +3,15 @@
 import re
 import shlex
 import subprocess
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from node.appliance.installed_versions import Versions
 from node.cli import main
-from node.exits import USAGE, CommandError
+from node.daemon.features.network_features import ContactsFeature
+from node.exits import UNAVAILABLE, USAGE, CommandError
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.check_home import check_state_files
@@ -23,7 +26,7 @@ from node.payouts.batches.batch_files import find_rivals
 from node.payouts.batches.send_problems import note_problem
 from node.proofs.vault_check import vault_and_keys
 from node.transport_setup import onion_keys
-from node.updates.preferences import load_preferences, request_update
+from node.updates.preferences import UPDATE_PREFERENCES, load_preferences, request_update
 from node.updates.status import update_status
 from node.wallet.passphrases import public_node_id
 
@@ -164,3 +167,31 @@ def test_a_damaged_record_of_a_signature_stops_further_signing(home):
     damage(home.signed_batches / "1.batch")
     with pytest.raises(DamagedFileError):
         find_rivals(home, batch)
+
+
+def test_status_names_a_damaged_network_file_and_shows_the_rest(home, capsys):
+    damage(home.network)
+    assert main(["--home", str(home.path), "status"]) == UNAVAILABLE
+    output = capsys.readouterr().out
+    for line in ("network    unknown", "sessions   0", f"damage     {home.network} is damaged"):
+        assert line in output
+    assert main(["--home", str(home.path), "report"]) == USAGE
+
+
+def test_unsaved_contacts_are_logged_once_and_reported(home):
+    context = Mock(opened=Mock(home=home))
+    feature = ContactsFeature(context)
+    home.contacts.mkdir()
+    for _ in range(2):
+        feature._save(())
+    assert [call.args for call in context.log.warning.call_args_list] == [("contacts.unsaved",)]
+    assert [file.name for file in home.failures.iterdir()] == ["contacts"]
+
+
+def test_endless_update_preferences_are_not_read_to_the_end(home):
+    request_update(home.updates, "1" * 40)
+    assert load_preferences(home.updates).pinned == "1" * 40
+    damage(home.updates, home.updates.read_bytes().ljust(1001))
+    assert replace(UPDATE_PREFERENCES, parse=len).read(home.updates) == 1000
+    with pytest.raises(DamagedFileError):
+        load_preferences(home.updates)

@@ -3,6 +3,7 @@
 import errno
 import io
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,11 +15,12 @@ from node.cli import main
 from node.control.schema import json_as
 from node.files.failures import load_failures, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.health.check_home import NAMED_FILES, check_failures, check_state_files
-from node.health.monitor import check_once
+from node.health.check_home import NAMED_FILES, check_failures, check_state_files, vault
+from node.health.monitor import WEEK_MS, check_once
 from node.health.status import status_of
 from node.home.data_directory import Home
 from node.log import EventLog
+from node.sharing.invitation import MESSAGE_BYTES_MAX
 from pipeline.clock import wall_ms
 
 DAMAGE = [b"", b"[1, 2", b"\xff\0", b"null", b'["1"]', pytest.param(b"[" * 5_000, id="nested")]
@@ -121,3 +123,46 @@ def test_an_alert_that_cannot_be_stored_or_sent_is_failed_work(home, tmp_path):
     now[0] = 3600
     sender.flush()
     assert load_failures(home.path) == {}
+
+
+@pytest.mark.parametrize("name", ["access", "network"])
+def test_doctor_describes_a_damaged_file_once(home, name, capsys):
+    (home.path / name).write_text("x")
+    assert main(["--home", str(home.path), "doctor", "--offline"]) == 1
+    assert capsys.readouterr().out.count(f"{home.path / name} is damaged") == 1
+
+
+def test_the_check_of_the_vault_reads_it_once(home, monkeypatch):
+    read = Mock(wraps=Path.read_bytes)
+    monkeypatch.setattr(Path, "read_bytes", lambda path: read(path))  # noqa: PLW0108 - a Mock is not bound
+    assert [finding.code for finding in vault(home)] == ["vault.plaintext"]
+    assert [call.args for call in read.call_args_list].count((home.vault,)) == 1
+
+
+def test_the_monitor_parses_changed_and_damaged_files_and_all_once_a_week(home, monkeypatch):
+    parse = Mock(wraps=int)
+    monkeypatch.setattr("node.state_catalog.STATE_FILES", [StateFile("*.count", parse, OnDamage.IGNORE, "it is lost")])
+
+    def check(now):
+        parse.reset_mock()
+        monkeypatch.setattr("node.health.monitor.wall_ms", lambda: now)
+        return "file.unusable" in check_once(home, now).found, parse.call_count
+
+    this_week = wall_ms() // WEEK_MS * WEEK_MS
+    assert check(this_week) == (False, 0)
+    (home.path / "good.count").write_text("1")
+    (bad := home.path / "bad ü.count").write_text("x")
+    assert check(this_week + 1) == (True, 2)
+    later = this_week + 2 * WEEK_MS
+    assert [check(later + ms) for ms in (0, 1, 2)] == [(True, 2), (True, 1), (True, 1)]
+    bad.write_text("2")
+    assert [check(later + ms) for ms in (3, 4)] == [(False, 1), (False, 0)]
+    assert check(later) == (False, 2), "the clock was set back"
+    assert check(later + WEEK_MS) == (False, 2)
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_connect_refuses_an_oversized_file(home, tmp_path, capsys, excess):
+    (file := tmp_path / "message").write_bytes(b"no link\n".ljust(MESSAGE_BYTES_MAX + excess))
+    assert main(["--home", str(home.path), "connect", str(file)]) == 2
+    assert (f"larger than {MESSAGE_BYTES_MAX} bytes" in capsys.readouterr().err) == bool(excess)
