@@ -31,7 +31,7 @@ from node.alerts import Alert, AlertState, Severity, queue_alert
 from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.channels import channels_of
 from node.alerts.findings import Check, Finding
-from node.alerts.rules import BLIND_MS, DAY_MS, evaluate_rules
+from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
 from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.alerts.weekly_report import WEEKLY, report
 from node.console import format_count, format_time, size, span
@@ -177,7 +177,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     with suppress(CommandError, OSError):  # for example a damaged store, which its own check reports
         status = status_of(home)
     scanned = wall_ms()
-    scan = _next_scan(home, before.figures, scanned)
+    scan = _next_scan(home, before, scanned)
     findings = _problems(home, status, before, now, scan)
     if status is not None and status["running"]:
         with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
@@ -200,7 +200,8 @@ def check_once(home: Home, now: Millis) -> HealthState:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
         figures |= measured
-    figures = _with_scan(home, figures, scan, scanned)
+    if scan is not None:
+        figures = _with_scan(home, figures, scan, scanned)
     with suppress(CommandError):  # invalid settings or a damaged file, whose alert must still be sent
         if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
             if text := report(collect_report_data(home, now)):
@@ -212,15 +213,18 @@ def check_once(home: Home, now: Millis) -> HealthState:
     return after
 
 
-def _next_scan(home: Home, figures: Mapping[str, int], now: Millis) -> DamageScan:
+def _next_scan(home: Home, before: HealthState, now: Millis) -> DamageScan | None:
     """Select the changed and the damaged state files, because parsing years of payrolls takes seconds.
 
-    Once a week all are selected, because a failing disk changes no timestamp.
+    Once a week all are selected, because a failing disk changes no timestamp. While all are intact, return None for an
+    hour: importing their parsers adds more than a third to the cost of a check.
     """
-    last = figures.get("scanned", 0)
+    last = before.figures.get("scanned", 0)
     if now < last or now // WEEK_MS != last // WEEK_MS:
         return DamageScan()
-    names = (unquote_to_bytes(key.removeprefix(_DAMAGED)) for key in figures if key.startswith(_DAMAGED))
+    if now - last < HOUR_MS and not any(code.startswith("file.") for code in before.found):
+        return None
+    names = (unquote_to_bytes(key.removeprefix(_DAMAGED)) for key in before.figures if key.startswith(_DAMAGED))
     return DamageScan(last - _FILE_TIME_SLACK_MS, {home.path / os.fsdecode(name) for name in names})
 
 
@@ -232,13 +236,12 @@ def _with_scan(home: Home, figures: Mapping[str, int], scan: DamageScan, started
 
 
 def _problems(
-    home: Home, status: NodeStatus | None, before: HealthState, now: Millis, scan: DamageScan
+    home: Home, status: NodeStatus | None, before: HealthState, now: Millis, scan: DamageScan | None
 ) -> dict[str, str]:
     """Run the checks, and return the message for each code that they report."""
     checks: dict[str, Check] = {
         "home": at_home.folder,
         "permissions": check_exposure.readonly,
-        "state files": partial(at_home.check_state_files, scan=scan),
         "background work": at_home.check_failures,
         "key vault": at_home.vault_file,
         "records": at_home.records,
@@ -249,6 +252,8 @@ def _problems(
         "disk": check_system.disk,
         "clock": check_system.clock,
     }
+    if scan is not None:
+        checks["state files"] = partial(at_home.check_state_files, scan=scan)
     if status is not None:
         checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
     messages: dict[str, list[str]] = {}

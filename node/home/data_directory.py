@@ -15,6 +15,7 @@ from typing import Final, cast
 from node import value_parsers
 from node.console import shell_word
 from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.files.failures import FAILURES_DIRECTORY
 from node.files.state_file import OnDamage, StateFile
 from node.home import mounts, ownership
 from node.home.layout import Journals, RecordPaths, SearchDirectory
@@ -97,7 +98,7 @@ class Home:
     """The bytes received and sent in this month (node/net/traffic)."""
     history = _HomePath("history")
     """The measurements for the charts of the web UI (node/health/history)."""
-    failures = _HomePath("failures")
+    failures = _HomePath(FAILURES_DIRECTORY)
     """Directory of the messages of background work that has failed (node/files/failures)."""
     chunks = _HomePath("chunks")
     """Directory of the sealed chunks of this node's sessions, named by content hash."""

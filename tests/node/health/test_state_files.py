@@ -10,7 +10,7 @@ import pytest
 from node.alerts import Alert, load_alerts, queue_alert
 from node.alerts.channels import AlertFile
 from node.alerts.delivery import AlertSender
-from node.alerts.rules import MINUTE_MS
+from node.alerts.rules import HOUR_MS, MINUTE_MS
 from node.cli import main
 from node.control.schema import json_as
 from node.files.failures import load_failures, reporting_failure
@@ -152,11 +152,11 @@ def test_the_monitor_parses_changed_and_damaged_files_and_all_once_a_week(home, 
     assert check(this_week) == (False, 0)
     (home.path / "good.count").write_text("1")
     (bad := home.path / "bad ü.count").write_text("x")
-    assert check(this_week + 1) == (True, 2)
+    assert [check(this_week + ms) for ms in (1, HOUR_MS)] == [(False, 0), (True, 2)]
     later = this_week + 2 * WEEK_MS
     assert [check(later + ms) for ms in (0, 1, 2)] == [(True, 2), (True, 1), (True, 1)]
     bad.write_text("2")
-    assert [check(later + ms) for ms in (3, 4)] == [(False, 1), (False, 0)]
+    assert [check(later + ms) for ms in (3, 3 + HOUR_MS)] == [(False, 1), (False, 0)]
     assert check(later) == (False, 2), "the clock was set back"
     assert check(later + WEEK_MS) == (False, 2)
 
