@@ -18,7 +18,7 @@ from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
 from node.home.peer_names import PEER_NAME
-from node.jobs.directory import JOB
+from node.jobs.directory import JOB, JOB_ERROR
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
 from node.net.traffic import TRAFFIC
 from node.network_spec.membership import FORMER_NETWORK, NETWORK, NEXT_NETWORK
@@ -67,6 +67,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     HEALTH_STATE,
     INVITED_CONTACTS,
     JOB,
+    JOB_ERROR,
     KEYS_SINCE,
     MACHINES,
     KEY_TEST,

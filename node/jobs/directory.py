@@ -2,6 +2,7 @@
 
     lock      locked for as long as the job's process lives
     record    JSON: the command and its start, then its session and how it ended
+    error     JSON: its error's identifier and values, if any. Version 0.4.0 hides a job whose record has them
     control   the socket on which the process reports its state
 
 Links, viewers' addresses and guests' messages stay in the memory of the process, and never reach the disk.
@@ -28,6 +29,7 @@ from pipeline import durable
 from pipeline.clock import wall_ms
 
 RECORD_FILE: Final = JOB_RECORD
+ERROR_FILE: Final = "error"
 ENDED_KEPT: Final = 5
 """The number of ended jobs whose outcome is kept when another job starts."""
 ANSWER_S: Final = 3.0
@@ -90,6 +92,9 @@ def _parse_record(data: bytes) -> _JobRecord:
 
 
 JOB: Final = StateFile(f"jobs/*/{RECORD_FILE}", _parse_record, OnDamage.IGNORE, "the web UI does not show this job")
+JOB_ERROR: Final = StateFile(
+    f"jobs/*/{ERROR_FILE}", json_as(ErrorFields), OnDamage.IGNORE, "the web UI shows this job's error in English"
+)
 
 
 @contextmanager
@@ -114,9 +119,12 @@ def new_job(jobs: Path, command: str) -> Iterator[tuple[Path, int]]:
 
 def update_record(folder: Path, **fields: Unpack[JobOutcome]) -> None:
     """Add fields to a job's record. A failure does not end the job."""
+    identity = {"error_id": fields.pop("error_id", None), "error_values": fields.pop("error_values", {})}
     with reporting_failure(folder.parent.parent, "jobs", "the state of the web UI's last job could not be stored"):
         if record := JOB.read(folder / RECORD_FILE):
             _write_record(folder, {**record, **fields})
+            if identity["error_id"]:
+                durable.replace(folder / ERROR_FILE, json.dumps(identity).encode(), 0o600)
 
 
 def _write_record(folder: Path, fields: Mapping[str, object]) -> None:
@@ -133,6 +141,8 @@ def stored_jobs(jobs: Path) -> list[Job]:
             is_alive = True
         if record := JOB.read(folder / RECORD_FILE):
             job = Job(folder.name, **record)
+            if identity := JOB_ERROR.read(folder / ERROR_FILE):
+                job = replace(job, error_id=identity.get("error_id"), error_values=identity.get("error_values", {}))
             stored.append(job if is_alive or job.has_ended else replace(job, has_ended=True, error=KILLED))
     return sorted(stored, key=lambda job: -job.started)
 

@@ -92,6 +92,10 @@ def test_the_record_of_a_job_keeps_identifier_and_values(tmp_path):
         update_record(folder, has_ended=True, **console.error.fields())
     refusal = refusal_of(stored_jobs(tmp_path / "jobs")[0].failure)
     assert refusal.text.format(**refusal.values) == "Use at least 8 characters."
+    # After a rollback, 0.4.0 hides a job whose record has a field that it does not know.
+    assert json.loads((folder / "record").read_text()).keys() == {"command", "started", "has_ended", "error"}
+    (folder / "error").write_text("")
+    assert "too short" in refusal_of(stored_jobs(tmp_path / "jobs")[0].failure).detail
 
 
 def test_commands_print_the_identifier(tmp_path, capsys):

@@ -110,7 +110,7 @@ def use_standalone(used):
     _admit_guests(used)
     _use_payouts(home)
     with new_job(home.jobs, "record") as (job, _lock):
-        update_record(job, has_ended=True, error="there is no display")
+        update_record(job, has_ended=True, error="the disk is full", error_id="disk_full")
     store_token(token_file(home, is_shared=False), "4f6c1a52-7d0e-4c39-9a55-0b8e3d2f7a61")
     request_update(home.updates, "0.4.0")
     onion_keys(home)
