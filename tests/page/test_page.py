@@ -72,7 +72,16 @@ def call_page(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
     lines = "\n".join([json.dumps([name, *(b64encode(one).decode() for one in given)]) for given in questions])
     command = [NODE, ROOT / "tests" / "page" / "check.mjs", PAGE]
     done = subprocess.run(command, input=lines, check=True, capture_output=True, text=True)
-    return [json.loads(line) for line in done.stdout.split("\n")[:-1]]
+    results = [json.loads(line) for line in done.stdout.split("\n")[:-1]]
+    verdicts = [result for result in results if isinstance(result, dict) and "valid" in result]
+    statements = {
+        text for verdict in verdicts for key in ("proven", "not_proven", "notes") for text in verdict.get(key, ())
+    }
+    texts = (PAGE.parent / "texts.mjs").read_text()
+    for statement in statements:
+        key = re.sub(r"[0-9a-f]{64}|\d+", "#", statement)
+        assert texts.count(f'"{key}": {{') == 1, f"STATEMENTS has no translation of: {key}"
+    return results
 
 
 def verify_with_both(bundles: Sequence[bytes], home: Home, network: Path | None = None) -> Iterator[dict[str, Any]]:

@@ -128,6 +128,7 @@ class TronConnection:
                 self._raise_if_closed(path, why)
             if not pauses_s:
                 advice = "try again later" if self._has_answered else "check that it is running, and its URL"
+                # The text is that of the system or of tor, and selects only the advice.
                 if self._has_answered and path == JSONRPC and "connect" in why.lower():
                     advice = f"try again later, or {_PORT_ADVICE[JSONRPC]}"
                 tries = len(PAUSES_S) + 1

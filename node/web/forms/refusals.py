@@ -14,8 +14,8 @@ from node.exits import CommandError, ErrorId, IdentifiedError, UsageError
 from node.web.forms.wordings import WORDINGS
 from node.web.pages.i18n import translatable
 
-_TECHNICAL: Final = re.compile(r"`| --\w|[0-9a-f]{12}|config\.toml|\bscope\b|\broute\b")
-"""The signs of a message that is written for a terminal or a programmer."""
+_TECHNICAL: Final = re.compile(r"`| --\w|[0-9a-f]{12}|config\.toml")
+"""Syntax that marks a message as written for a terminal: a command, an option, an ID or the settings file."""
 
 
 @dataclass(frozen=True, slots=True)

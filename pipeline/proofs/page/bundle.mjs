@@ -21,7 +21,6 @@ const PIECE = 2 ** 22
 const SEGMENT = 16_384
 
 export const NO_SIGNER = "who the signer is, unless you compare the signer's key with one that you trust"
-export const NOT_A_BUNDLE = "this is not a readable proof bundle"
 const NO_TIME = "when it was recorded: the times are not confirmed by an anchor or a witness"
 const NOT_PROVEN = [
   "that the recording shows what was really on the screen",
@@ -81,8 +80,8 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   const added = optionalFiles(version)
   if (added === null) {
     const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
-    findings.add("bundle", `${NOT_A_BUNDLE}: lucid-bundle is ${unknown}`)
-    return unreadVerdict(findings.faults)
+    findings.add("bundle", `this is not a readable proof bundle: lucid-bundle is ${unknown}`)
+    return { ...unreadVerdict(findings.faults), isNotBundle: true }
   }
   for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.add("bundle", `${name} is missing from the bundle`)
   const parts = await Promise.all(RECORDS.map(readRecord))

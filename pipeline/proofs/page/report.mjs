@@ -1,5 +1,5 @@
 // Turns a verdict into the report: a headline, answers to an auditor's questions, and the technical details.
-import { NO_SIGNER, NOT_A_BUNDLE, verdictToJson } from "./bundle.mjs"
+import { NO_SIGNER, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
 import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { fingerprint } from "./fingerprint.mjs"
@@ -165,10 +165,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, trail, failu
     const { problem, detail } = file.failure
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
-  if (!found.valid) {
-    const isNotBundle = found.faults.some(({ reason }) => reason.startsWith(NOT_A_BUNDLE))
-    return brief("bad", "damaged", paragraph(label(isNotBundle ? "notBundle" : "damagedWhy")), ...source(file), ...faultList(found.faults))
-  }
+  if (!found.valid) return brief("bad", "damaged", paragraph(label(verdict.isNotBundle ? "notBundle" : "damagedWhy")), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
   numberGuests(everyone)

@@ -62,6 +62,7 @@ const BY_KIND = {
   start: () => say("Recording started", "Die Aufzeichnung begann"),
   end: (event) => (event.reason ? because(say("Monitoring of the display ended", "Die Überwachung des Displays endete"), event) : say("Recording ended", "Die Aufzeichnung endete")),
   pause: (event) =>
+    // Signed audit trails have only this text.
     event.reason === "paused by its owner"
       ? say("The owner paused the recording", "Der Eigentümer hat die Aufzeichnung angehalten")
       : because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event),

@@ -410,6 +410,7 @@ const LABELS = {
   },
 }
 
+// The English statement is the key, as in gettext, because a verdict's JSON lists statements only as text.
 // A statement without `en` is shown as it is. Those about the chain's finality have a fixed wording in the protocol's
 // test vectors, so the page explains them in plainer words.
 const STATEMENTS = {
