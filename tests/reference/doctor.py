@@ -144,6 +144,7 @@ CODES: Final = {
             "Follow the message, which names the file and its remedy.",
         ),
         ("file.unusable", WARN, "The node runs without a damaged, unreadable or missing file.", "Follow the message."),
+        ("file.lost", WARN, "Other files show that a file was removed or replaced.", "Follow the message."),
         ("file.rebuildable", WARN, "A file that Lucid rebuilds is damaged or unreadable.", "Wait, or remove the file."),
         (
             "work.failed",

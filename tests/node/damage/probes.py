@@ -166,11 +166,12 @@ def guest_probes(used):
         Probe("revoked grant", _forked(reconnect, "revoked grant"), is_forbidden=True),
         Probe("policy", _forked(policy), needs="policies/*"),
         # Whoever can run the launcher owns the directory, and is an operator unless an account was chosen.
+        # Without all of `web`, there are no accounts, as in a new data directory.
         Probe(
             "launcher",
             _forked(launch),
             needs="web/*/:unreadable web/ web/accounts/* web/local/*",
-            lists="web/:removed web/local/*:removed web/accounts/*:removed",
+            lists="web/:removed",
         ),
         Probe("health check", _forked(check_health), needs="alerts/*:unreadable"),
     ]
@@ -234,8 +235,7 @@ def web_probes(used):
     }
     return [
         *(Probe(name, run, is_forbidden=True) for name, run in forbidden.items()),
-        # A removed mark cannot be noticed. It allows a replay for 90 seconds at most, and only with the passphrase.
-        Probe("used TOTP code", sign_in(used.totp_code(0)), needs="web/codes/*:removed", is_forbidden=True),
+        Probe("used TOTP code", sign_in(used.totp_code(0)), is_forbidden=True),
         Probe("metrics", lambda: start_command(used.home, "metrics").wait()),
         Probe("status of the daemon", lambda: start_command(used.home, "status").wait()),
         Probe("login", with_login("login", "/sessions"), needs="web/ web/logins/* web/accounts/*"),
@@ -245,7 +245,7 @@ def web_probes(used):
             request("GET", f"/proof/{known['proof link']}"),
             needs=f"web/ web/proofs/* {LOG} chunks/* timestamps/*:unreadable",
         ),
-        Probe("sign-in", sign_in(used.totp_code(1)), needs=f"{entering} web/ web/accounts/* web/codes/:unreadable"),
+        Probe("sign-in", sign_in(used.totp_code(1)), needs=f"{entering} web/ web/accounts/* web/codes*/:unreadable"),
         Probe("new link", new_link, needs=linking),
         *map(page, ("/", "/history", "/sessions", "/search?q=invoice", "/remote/record", "/remote/share", "/remote")),
         *map(page, ("/keys", "/settings", "/settings/network")),
