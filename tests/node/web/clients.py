@@ -135,7 +135,7 @@ def csrf_of(page: httpx.Response) -> str:
 
 def new_code(home: Home, secret: str) -> str:
     """Return a currently valid TOTP code, as if 30 seconds had passed since the last one was used."""
-    for used in (home.web / "codes").glob("*"):
+    for used in home.web.glob("codes*/*"):
         used.unlink()
     return code_at(secret, int(time.time()) // STEP_S)
 
