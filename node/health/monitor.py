@@ -50,7 +50,6 @@ from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.lost_files import remember_files
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
@@ -202,6 +201,8 @@ def check_once(home: Home, now: Millis) -> HealthState:
         alerts += odd
         figures |= measured
     if scan is not None:
+        from node.lost_files import remember_files  # too slow to import for every check
+
         figures = _with_scan(home, figures, scan, scanned) | remember_files(home, before.figures)
     with suppress(CommandError):  # invalid settings or a damaged file, whose alert must still be sent
         if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:

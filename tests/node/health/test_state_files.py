@@ -2,6 +2,8 @@
 
 import errno
 import io
+import subprocess
+import sys
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -166,3 +168,9 @@ def test_connect_refuses_an_oversized_file(home, tmp_path, capsys, excess):
     (file := tmp_path / "message").write_bytes(b"no link\n".ljust(MESSAGE_BYTES_MAX + excess))
     assert main(["--home", str(home.path), "connect", str(file)]) == 2
     assert (f"larger than {MESSAGE_BYTES_MAX} bytes" in capsys.readouterr().err) == bool(excess)
+
+
+def test_the_monitor_starts_without_the_parsers_of_all_features():
+    code = "import sys, node.health.monitor; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert not {"node.state_catalog", "node.lost_files"}.intersection(modules)
