@@ -72,7 +72,8 @@ def _check_files(home: Home) -> Iterator[Finding]:
 
     yield from at_home.check_state_files(home)
     yield from (Finding("file.lost", message) for message in find_losses(home))
-    read_next_network(home)  # its error becomes a finding
+    if home.next_network.exists():
+        read_next_network(home)  # its error becomes a finding
 
 
 def check_daemon(home: Home) -> Iterator[Finding]:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypedDict
 
+from node.console import shell_word
 from node.control.schema import json_as
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 
@@ -98,7 +99,7 @@ def launcher_account(folder: Path) -> str | None:
             if WEB_CREDENTIALS["accounts"].read_strictly(file) is None:
                 raise DamagedFileError(
                     f"{file} is missing, so the launcher cannot sign in: add that account again, or run "
-                    f"`lucid-node web account remove {note['name']}` to make the launcher an operator without a name"
+                    f"`lucid-node web account remove {shell_word(file.name)}` to let it sign in as an operator"
                 )
             return note["name"]
     return None
