@@ -49,7 +49,7 @@ from node.tor.serving import HostedOnions, OnionUnreachableError
 from node.tor.wire import ControlProtocolError, TorEvent
 
 _PATIENCE_MOST: Final = 4
-NOT_STARTED: Final = TorStatus(TorState.DOWN, "tor has not been started yet")
+NOT_STARTED: Final[TorStatus] = TorStatus(TorState.DOWN, "tor has not been started yet")
 LOST: Final = (
     TorUnreachableError,
     TorClosedError,
