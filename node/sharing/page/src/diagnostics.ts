@@ -1,7 +1,8 @@
 // A read-only view of the viewer's state as `window.lucid`, for tests, benchmarks and bug reports.
 import { pastesDesktop } from "./clipboard/source.ts"
-import { held, newest } from "./input/staleness.ts"
+import { sequence } from "./input/delivery.ts"
 import { decoderName } from "./video/playback.ts"
+import { newest } from "./video/staleness.ts"
 import { monitors, zoom } from "./video/view.ts"
 import { circuits } from "./visit/connection.ts"
 import { visitFile } from "./visit/evidence.ts"
@@ -16,7 +17,8 @@ export function setUpDiagnostics(): void {
     decoder: decoderName(),
     fileBytes: visitFile.size,
     frames,
-    heldInput: held.length,
+    heldInput: sequence.waiting,
+    inputLoss: sequence.loss,
     monitors,
     newest,
     pastesDesktop: pastesDesktop(),

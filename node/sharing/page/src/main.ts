@@ -13,13 +13,14 @@ import { setUpDownloads } from "./files/downloads.ts"
 import { setUpResuming } from "./files/resuming.ts"
 import { setUpUploads } from "./files/uploads.ts"
 import { setUpActions } from "./input/actions.ts"
+import { setUpBanner } from "./input/banner.ts"
+import { setUpDelivery } from "./input/delivery.ts"
 import { setUpFocus } from "./input/focus.ts"
 import { setUpKeyboard } from "./input/keyboard.ts"
 import { setUpModifiers } from "./input/modifiers.ts"
 import { setUpMouse } from "./input/mouse.ts"
 import { setUpPointer } from "./input/pointer.ts"
 import { setUpPointing } from "./input/pointing.ts"
-import { setUpStaleness } from "./input/staleness.ts"
 import { parseLink } from "./link/address.ts"
 import { LinkRoute } from "./link/link-route.ts"
 import { setUpDeviceOffer, signIn } from "./link/sign-in.ts"
@@ -33,6 +34,7 @@ import { loadHash } from "./proofs.ts"
 import { setUpSound } from "./sound/speaker.ts"
 import { decoderName, findDecoder, setUpPlayback } from "./video/playback.ts"
 import { setUpResize } from "./video/resize.ts"
+import { setUpStaleness } from "./video/staleness.ts"
 import { setUpView } from "./video/view.ts"
 import { type Route, startVisit } from "./visit/connection.ts"
 import { setUpConsent } from "./visit/consent.ts"
@@ -47,6 +49,7 @@ const PARTS = [
   ...[setUpStaleness, setUpView, setUpPlayback, setUpResize, setUpSound],
   ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer, setUpPointing],
   ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpResuming, setUpUploads, setUpChoosing, setUpDownloads],
+  ...[setUpDelivery, setUpBanner],
   ...[setUpPanels, setUpSpecialKeys, setUpChat, setUpSession, setUpDeviceOffer],
 ]
 

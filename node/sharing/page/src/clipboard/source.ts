@@ -5,12 +5,12 @@
 import { onClick, setText, setVisible } from "../dom.ts"
 import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
-import { send } from "../visit/connection.ts"
-import { Kind } from "../visit/protocol.ts"
+import { onJson, send } from "../visit/connection.ts"
+import { type Applied, Kind } from "../visit/protocol.ts"
 import { describeRefusal } from "../visit/rights.ts"
-import { isPossible, may, on, visit } from "../visit/state.ts"
+import { isPossible, may, offers, on, visit } from "../visit/state.ts"
 
-/** A desktop that reports copies has done so by then, even over a stalled connection. */
+/** A desktop that reports copies, but acknowledges no input, has reported one by then. */
 const CONFIRM_MS = 15_000
 const MIDDLE_CLICK_MS = 1000
 const COPY_KEYS = ["c c", "x c", "c cs", "x cs", "Insert c", "Delete s", "Copy ", "Cut "]
@@ -27,6 +27,10 @@ let isDesktopNewer = recall(location.pathname) === "desktop"
 let suspectedAt: number | null = null
 /** The desktop's count of copies, or null if it does not report them. */
 let copies: number | null = null
+/** Whether the guest may have copied on the desktop since the last paste, which the desktop's reports will settle. */
+let isCopyPossible = false
+/** How often the desktop's clipboard has become the newer one. */
+export let desktopVersion = 0
 let middleClickAt = -Infinity
 
 export function pastesDesktop(): boolean {
@@ -35,13 +39,29 @@ export function pastesDesktop(): boolean {
 
 export function preferDesktop(isPreferred: boolean): void {
   isDesktopNewer = isPreferred
+  desktopVersion += Number(isPreferred)
   suspectedAt = sinceCopy.baseline = null
   sinceCopy.hasLeft = false
   remember(location.pathname, isPreferred ? "desktop" : "guest")
   showSource()
 }
 
+/** Return whether a paste has to wait for the report of a copy. Ctrl+C in a terminal, for one, copies nothing. */
+export function takePossibleCopy(): boolean {
+  const wasPossible = isCopyPossible
+  isCopyPossible = false
+  return wasPossible
+}
+
+function noteCopies(count: number | undefined): void {
+  if (count === undefined) return
+  if (copies !== null && count !== copies) preferDesktop(true)
+  copies = count
+}
+
 function suspectCopy(): void {
+  isCopyPossible = offers("sequence") && copies !== null
+  if (isCopyPossible) return
   suspectedAt = performance.now()
   sinceCopy.baseline = null
   sinceCopy.hasLeft = false
@@ -87,11 +107,8 @@ function switchSource(): void {
 export function setUpClipboardSource(): void {
   on("changed", showSource)
   setInterval(showSource, 500) // a suspected copy expires
-  on("rights", (rights) => {
-    if (rights.copies === undefined) return
-    if (copies !== null && rights.copies !== copies) preferDesktop(true)
-    copies = rights.copies
-  })
+  on("rights", (rights) => noteCopies(rights.copies))
+  onJson<Applied>(Kind.applied, (report) => noteCopies(report.copies))
   addEventListener("blur", () => {
     sinceCopy.hasLeft = true
   })

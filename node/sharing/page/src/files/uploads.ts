@@ -17,6 +17,8 @@ export interface UploadOptions {
   fields?(): Record<string, unknown>
   /** Take a file's name on the desktop. */
   onUploaded?(name: string): void
+  /** Take the reason why a file was not uploaded. */
+  onFailed?(reason: string): void
 }
 
 /** A file with the names of the directories above it. The list is empty for a file on its own. */
@@ -58,7 +60,10 @@ class Upload {
       if (this.isCancelled) return
       this.done = { files: this.done.files + 1, bytes: this.done.bytes + entry.file.size }
       if (name) this.options.onUploaded?.(name)
-      else failures++
+      else {
+        failures++
+        this.options.onFailed?.(String(error))
+      }
       if (!entry.directory.length) {
         this.row.finish(name ? `uploaded as ${name}` : String(error), !name)
         return
@@ -81,6 +86,7 @@ class Upload {
 
   private cancel(): void {
     this.isCancelled = true
+    this.options.onFailed?.("you cancelled the upload")
     void this.current?.requests.cancel()
     waiting = waiting.filter((upload) => upload !== this)
     this.row.finish(this.done.files ? `cancelled after ${this.done.files} files` : "cancelled")

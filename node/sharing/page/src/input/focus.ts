@@ -25,6 +25,12 @@ export function focusKeyboard(): void {
   keyboardField.setSelectionRange(keyboardField.value.length, keyboardField.value.length)
 }
 
+/** Leave a control of this page. On a touch screen, that must not open the on-screen keyboard. */
+export function returnToDesktop(): void {
+  isReleased = false
+  if (!isTouched || document.activeElement === keyboardField) focusKeyboard()
+}
+
 function focusToolbar(): void {
   isReleased = true
   const controls = byId("toolbar").querySelectorAll<HTMLElement>("button:enabled, select")
@@ -48,6 +54,7 @@ export function isForDesktop(event: KeyboardEvent): boolean {
   if (isCaptured && (isSwitch || (isPlain && event.key === "Tab" && !may("keyboard") && !visit.suspended))) {
     event.preventDefault()
     focusToolbar()
+    if (isSwitch) byId("continue").focus() // if it is shown; no other key reaches it
     return false
   }
   if (isCaptured) {

@@ -4,7 +4,7 @@ import { finishPaste, startPaste } from "../clipboard/paste.ts"
 import { noteShortcut } from "../clipboard/source.ts"
 import { keyboardField } from "../dom.ts"
 import { act } from "./actions.ts"
-import { isForDesktop } from "./focus.ts"
+import { focusKeyboard, isForDesktop } from "./focus.ts"
 import { heldModifiers, isAnyLatched, releaseLatched, tap, withLatched } from "./modifiers.ts"
 
 /** Phone keyboards report no Backspace key, so they need something to delete. */
@@ -31,12 +31,21 @@ const US_SYMBOLS: Record<string, string> = {
 }
 const IS_APPLE = /Mac|iPhone|iPad/.test(navigator.platform)
 
+const typedText = (): string => keyboardField.value.replaceAll(PLACEHOLDER, "")
 const isCharacter = (key: string): boolean => [...key].length === 1
+
+/** Send the text that an input method is still composing, so that the guest's next action does not overtake it. */
+export function commitComposition(): void {
+  if (!typedText()) return
+  focusKeyboard() // an input method commits when its field loses the focus
+  sendTyped()
+}
 
 /** Send a key with the given and the latched modifiers. */
 export function stroke(key: string, held = ""): void {
   const modifiers = withLatched(held)
   releaseLatched()
+  commitComposition()
   noteShortcut(key, modifiers)
   act(["k", key, modifiers])
 }
@@ -81,13 +90,17 @@ function onKeyUp(event: KeyboardEvent): void {
 }
 
 function onText(event: Event): void {
-  if (event instanceof InputEvent && event.isComposing) return
-  const typed = keyboardField.value.replaceAll(PLACEHOLDER, "")
+  if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
+}
+
+function sendTyped(): void {
+  const typed = typedText()
+  const isDeleted = !keyboardField.value
+  keyboardField.value = PLACEHOLDER
   if (isCharacter(typed) && isAnyLatched())
     stroke(typed) // an on-screen keyboard reports no keys
   else if (typed) act(["t", typed])
-  else if (!keyboardField.value) stroke("Backspace")
-  keyboardField.value = PLACEHOLDER
+  else if (isDeleted) stroke("Backspace")
 }
 
 export function setUpKeyboard(): void {

@@ -2,7 +2,9 @@
 import { noteButton } from "../clipboard/source.ts"
 import { canvas } from "../dom.ts"
 import { desktopPosition } from "../video/view.ts"
-import { act, movePointer, turnWheel } from "./actions.ts"
+import { may } from "../visit/state.ts"
+import { act, movePointer, position, turnWheel } from "./actions.ts"
+import { sequence } from "./delivery.ts"
 import { focusKeyboard } from "./focus.ts"
 import { heldModifiers, releaseLatched, tap, withLatched } from "./modifiers.ts"
 
@@ -16,37 +18,52 @@ const BUTTONS = [
 ]
 /** One step of the wheel in pixels, lines and pages. */
 const STEP_SIZES = [100, 3, 1]
+const DRAG_PX = 5
 
-const pressed = new Set<number>()
+/** The buttons that are down, and where they were pressed. */
+const pressed = new Map<number, [number, number]>()
 
 export const isAnyPressed = (): boolean => pressed.size > 0
 
 /** Press or release a button by its X number. */
-export function press(button: number, isDown: boolean, held = ""): void {
+export function press(button: number, isDown: boolean, held = "", at?: number): void {
   if (!isDown && !pressed.delete(button)) return
-  if (isDown) pressed.add(button)
+  if (isDown) pressed.set(button, position)
   tap.key = ""
   noteButton(button)
-  act(["b", button, isDown, withLatched(held)])
+  act(["b", button, isDown, withLatched(held)], at)
   if (!isDown) releaseLatched()
 }
 
 export function releaseButtons(): void {
-  for (const button of pressed) press(button, false)
+  for (const button of pressed.keys()) press(button, false)
+}
+
+/** Release the buttons. If the pointer has moved since, the desktop cancels the drag instead of dropping it halfway. */
+export function cancelDrag(): void {
+  const hasMoved = [...pressed.values()].some(([x, y]) => Math.hypot(x - position[0], y - position[1]) > DRAG_PX)
+  if (hasMoved && may("mouse")) sequence.interrupt("your drag was interrupted")
+  releaseButtons()
 }
 
 /** Handle any pointer event of a mouse or pen. A second button press arrives as a `pointermove` event. */
 export function onMouse(event: PointerEvent): void {
+  if (event.type === "pointercancel") {
+    cancelDrag()
+    return
+  }
   movePointer(desktopPosition([event.clientX, event.clientY]))
   const button = BUTTONS[event.button]
   const isDown = Boolean(event.buttons & (button?.bit ?? 0))
-  if (button && isDown !== pressed.has(button.number)) press(button.number, isDown, heldModifiers(event))
+  if (button && isDown !== pressed.has(button.number))
+    press(button.number, isDown, heldModifiers(event), event.timeStamp)
   if (event.type === "pointerdown") focusKeyboard()
 }
 
 function onWheel(event: WheelEvent): void {
   const step = STEP_SIZES[event.deltaMode] ?? 1
   tap.key = ""
+  movePointer(desktopPosition([event.clientX, event.clientY]))
   turnWheel(event.deltaX / step, event.deltaY / step, withLatched(heldModifiers(event)))
   event.preventDefault()
 }
@@ -56,6 +73,6 @@ export function setUpMouse(): void {
   for (const type of ["contextmenu", "auxclick"]) canvas.addEventListener(type, (event) => event.preventDefault())
   addEventListener("blur", () => {
     tap.key = ""
-    releaseButtons()
+    cancelDrag()
   })
 }

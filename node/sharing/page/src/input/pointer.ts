@@ -1,11 +1,18 @@
 // Routes the pointer events on the canvas to the mouse or the touch gestures.
+
+import { finishPaste } from "../clipboard/paste.ts"
 import { canvas } from "../dom.ts"
 import { setTouched } from "./focus.ts"
+import { commitComposition } from "./keyboard.ts"
 import { onMouse } from "./mouse.ts"
 import { onTouch } from "./touch.ts"
 
 function onPointer(event: PointerEvent): void {
-  if (event.type === "pointerdown") canvas.setPointerCapture(event.pointerId)
+  if (event.type === "pointerdown") {
+    canvas.setPointerCapture(event.pointerId)
+    finishPaste()
+    commitComposition()
+  }
   event.preventDefault()
   const isTouch = event.pointerType === "touch"
   setTouched(isTouch)

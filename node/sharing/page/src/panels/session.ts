@@ -1,6 +1,6 @@
 // The Session panel and the connection quality in the toolbar.
 import { byId, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
-import { isStale } from "../input/staleness.ts"
+import { isStale } from "../video/staleness.ts"
 import { currentRoute } from "../visit/connection.ts"
 import type { Rights } from "../visit/protocol.ts"
 import { on, visit } from "../visit/state.ts"

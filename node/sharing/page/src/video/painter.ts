@@ -1,9 +1,9 @@
 // Draws decoded pictures and their tiles on the canvas, and reports for each whether the guest could see all of it.
 import { canvas } from "../dom.ts"
-import { noteFrame } from "../input/staleness.ts"
 import type { TileLayer } from "../tiles/layer.ts"
 import { emit } from "../visit/state.ts"
 import type { Picture } from "./decoder.ts"
+import { noteFrame } from "./staleness.ts"
 import { fit, isFullyVisible, selectedMonitor } from "./view.ts"
 
 /** A hidden or covered tab gets no animation frames. */
@@ -47,7 +47,7 @@ export function drawPicture(picture: Picture, tiles: TileLayer, first: number, l
   tiles.advance(first)
   drawCurrentTiles = () => tiles.draw(context, -x, -y, first, last)
   drawCurrentTiles()
-  noteFrame(picture.time)
+  noteFrame(last, picture.time)
 }
 
 /** Add the tiles that were not decoded in time to the picture on the canvas. */

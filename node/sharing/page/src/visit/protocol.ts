@@ -3,10 +3,11 @@
 import type { Right } from "./right-names.ts"
 
 export type { Right }
-export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume" | "circuits"
+export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume" | "circuits" | "sequence"
 
 export const Kind = {
   again: "G",
+  applied: "a",
   ask: "A",
   chat: "c",
   circuit: "m",
@@ -96,3 +97,31 @@ export type InputAction =
   | ["w", down: number, right: number]
   | ["k", key: string, modifiers: string]
   | ["t", text: string]
+  /** Text for the desktop's clipboard. */
+  | ["p", text: string, hasMore?: true]
+  /** Whether an upload has filled the desktop's clipboard. False stands for any input that could not be completed. */
+  | ["u", isDone: boolean]
+
+/** Entry `n` of an epoch: what the guest did at the viewer's time `at`, while looking at the frame `seen`. */
+export interface InputEntry {
+  stream: string
+  epoch: number
+  n: number
+  at: number
+  seen: number
+  do: InputAction[]
+}
+
+/** The first input message of a connection only names the stream. */
+export type InputMessage = InputEntry | { stream: string }
+
+/** The number of entries that the desktop has applied. */
+export interface Applied {
+  stream: string
+  epoch: number
+  applied: number
+  copies?: number
+  /** Why the epoch is closed, and how many events of the next entry were applied. */
+  lost?: string
+  partial?: number
+}

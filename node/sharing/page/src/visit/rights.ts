@@ -1,6 +1,6 @@
 // The guest's rights and the recording indicator in the toolbar.
 import { byId, canvas, onClick, setText, setVisible } from "../dom.ts"
-import { isNoteShown, notify, setStatus, showHint } from "../notices.ts"
+import { setStatus, showHint } from "../notices.ts"
 import { send } from "./connection.ts"
 import { Kind, type Right, type Rights } from "./protocol.ts"
 import { isPossible, may, on, update, visit } from "./state.ts"
@@ -17,13 +17,11 @@ const ASK_BUTTONS: Record<string, Right> = {
 let asked: Right[] = []
 let refusals: NonNullable<Rights["refused"]> = {}
 let described = ""
-let lostKeys: number | null = null
-let lossNote = { count: 0, message: "" }
 
 function describeRights(isOwnerActive: boolean): string {
   if (visit.suspended) return visit.suspended
   if (visit.isObserver) return "view only: you are an observer"
-  if (isOwnerActive) return "the owner is using the desktop: your keys wait, and your mouse is ignored"
+  if (isOwnerActive) return "the owner is using the desktop: your input waits"
   if (visit.allowed.length) return `you may use: ${visit.allowed.join(", ")}`
   return isPossible("keyboard") || isPossible("mouse") ? "view only; you can ask for more rights" : "view only"
 }
@@ -40,16 +38,6 @@ export function requestRight(right: Right): void {
     send(Kind.ask, right)
     showHint(`asked the owner for: ${right}`)
   } else showHint(describeRefusal(right))
-}
-
-function reportLostKeys({ total, reason }: NonNullable<Rights["lost_keys"]>): void {
-  const lost = total - (lostKeys ?? total)
-  lostKeys = total
-  if (!lost) return
-  // A note replaces the one before it, so it includes that one's count.
-  const count = lost + (isNoteShown(lossNote.message) ? lossNote.count : 0)
-  lossNote = { count, message: `${count} of the keys that guests typed did not arrive: ${reason}.` }
-  notify(lossNote.message)
 }
 
 function reportRefusals(unanswered: Right[]): void {
@@ -71,7 +59,6 @@ function onRights(rights: Rights): void {
   const description = describeRights(Boolean(rights.owner_active))
   if (description !== described) setStatus(description)
   described = description
-  if (rights.lost_keys) reportLostKeys(rights.lost_keys)
   if (!visit.suspended) reportRefusals(rights.asked ?? [])
   canvas.style.visibility = rights.paused ? "hidden" : ""
   setText("recorded", rights.missing ? "not recorded" : "recorded")

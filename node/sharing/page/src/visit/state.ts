@@ -14,7 +14,7 @@ export const visit = {
   isWaiting: false,
   /** Whether the viewer has stopped connecting. */
   isOver: false,
-  /** The reason why the desktop drops all input, if it does. */
+  /** The reason why the desktop applies no input, if it does. */
   suspended: "",
   /** Whether the desktop records no video although it is not paused. */
   isGap: false,
@@ -45,6 +45,10 @@ interface Events {
   changed: []
   segment: [Segment]
   frame: [Frame]
+  /** A frame is on the canvas, this much later than frames usually are. */
+  drawn: [number: number, lateMs: number]
+  /** The video has become stale or live. */
+  staleness: []
   frameDone: [number: number, outcome: Outcome]
 }
 

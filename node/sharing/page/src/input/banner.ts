@@ -1,0 +1,68 @@
+// The banner over the picture. It says why input waits or how much of it was lost, and offers to continue.
+import { byId, onClick, setText, setVisible } from "../dom.ts"
+import { isStale, newest } from "../video/staleness.ts"
+import { on, visit } from "../visit/state.ts"
+import { sequence } from "./delivery.ts"
+import { returnToDesktop } from "./focus.ts"
+import type { Loss } from "./sequence.ts"
+
+const CHECK_MS = 100
+const SLOW_MS = 3000
+/** A click that comes sooner was meant for the desktop under the button. */
+const READING_MS = 700
+/** The button stays this long after it was pressed, so that a double click does not reach the desktop. */
+const LINGER_MS = 400
+const UNITS = { keys: "key", clicks: "click", drags: "drag", scrolls: "scroll step", pastes: "paste" }
+
+let shown: { loss: Loss; since: number } | null = null
+let continuedAt = -Infinity
+
+const canContinue = (): boolean => shown?.loss === sequence.loss && performance.now() - shown.since >= READING_MS
+
+function describeAmount(loss: Loss): string {
+  const amounts = Object.entries(UNITS).flatMap(([field, unit]) => {
+    const count = loss[field as keyof typeof UNITS]
+    return count ? [`${count} ${unit}${count > 1 ? "s" : ""}`] : []
+  })
+  const amount = new Intl.ListFormat("en-GB").format(amounts) || "Some of it"
+  return `${amount} ${loss.isCertain ? "did not arrive" : "may not have arrived"}.`
+}
+
+function warning(): string {
+  if (visit.isOver) return ""
+  if (visit.suspended) return `Your input ${visit.isGap && !shown ? "waits" : "is blocked"}: ${visit.suspended}.`
+  if (!isStale()) return sequence.waitedMs > SLOW_MS ? "Your input is waiting for the desktop." : ""
+  const cause = newest === -Infinity ? "Waiting for the video." : "The connection is stalled, so the video is stale."
+  return visit.isObserver || shown ? cause : `${cause} Your input waits for up to 20 seconds.`
+}
+
+function show(): void {
+  const { loss } = sequence
+  if (loss && loss !== shown?.loss) shown = { loss, since: performance.now() }
+  if (!loss && performance.now() - continuedAt > LINGER_MS) shown = null
+  const message = warning()
+  setVisible("banner", Boolean(message || shown))
+  setVisible("loss", Boolean(shown))
+  setText("banner-text", message)
+  setText("loss-reason", shown ? `Your input has stopped, because ${shown.loss.reason}.` : "")
+  setText("loss-amount", shown ? describeAmount(shown.loss) : "")
+  for (const id of ["continue", "loss-advice"]) setVisible(id, Boolean(shown) && !visit.isOver)
+  byId("continue").setAttribute("aria-disabled", String(!canContinue()))
+}
+
+function resume(): void {
+  if (!canContinue()) return
+  returnToDesktop() // first, because it commits text that was composed during the loss
+  sequence.resume()
+  continuedAt = performance.now()
+  show()
+}
+
+export function setUpBanner(): void {
+  onClick("continue", resume)
+  // A button reacts to Enter going down, and the key's repeats would then submit the incomplete line.
+  byId("continue").addEventListener("keydown", (event) => event.key === "Enter" && event.preventDefault())
+  byId("continue").addEventListener("keyup", (event) => event.key === "Enter" && resume())
+  for (const event of ["changed", "staleness"] as const) on(event, show)
+  setInterval(show, CHECK_MS)
+}

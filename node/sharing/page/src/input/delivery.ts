@@ -1,0 +1,31 @@
+// Connects the input sequence to the desktop.
+import { hex, randomBytes } from "../bytes.ts"
+import { onJson, sendJson } from "../visit/connection.ts"
+import { type Applied, Kind } from "../visit/protocol.ts"
+import { offers, on, visit } from "../visit/state.ts"
+import { sendToOlderDesktop, setUpOlderDesktop } from "./older-desktop.ts"
+import { InputSequence } from "./sequence.ts"
+
+export const sequence: InputSequence = new InputSequence({
+  send: (message) => (offers("sequence") ? sendJson(Kind.input, message) : sendToOlderDesktop(message, sequence)),
+  now: () => performance.now(),
+  randomId: () => hex(randomBytes(8)),
+})
+
+export function setUpDelivery(): void {
+  let session: string | undefined
+  on("welcome", (welcome) => {
+    if (session !== welcome.session) sequence.restart("the desktop has started a new session")
+    session = welcome.session
+  })
+  // A paste that has waited needs the rights, which follow the admission.
+  on("rights", () => offers("sequence") && !visit.isObserver && !sequence.isConnected && sequence.connect())
+  on("closed", () => sequence.disconnect())
+  on("ended", () => {
+    sequence.disconnect()
+    sequence.restart("the visit ended")
+  })
+  on("drawn", (number, lateMs) => sequence.noteFrame(number, lateMs))
+  onJson<Applied>(Kind.applied, (report) => sequence.onApplied(report))
+  setUpOlderDesktop(sequence)
+}
