@@ -69,6 +69,13 @@ class Window:
         await awaited(f"pointer on {selector}", point_at_it)
         await self.xdotool("click", 1)
 
+    async def continue_input(self) -> str:
+        """Wait until the viewer reports lost input, press Continue, and return the report."""
+        report = await self.until("$('continue').getAttribute('aria-disabled') === 'false' && $('loss').innerText")
+        await self.click("#continue")
+        await self.until("$('loss').hidden")
+        return str(report)
+
 
 @asynccontextmanager
 async def windowed(kind: str, settings: Mapping[str, object] | None = None) -> AsyncIterator[Window]:

@@ -23,9 +23,9 @@ from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import add, new_home, running
 from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import typed
+from tests.system.link_guest import LIVE, STANDARD, TorWindow
 from tests.system.test_desk import Program, program
 from tests.system.test_link import folder, unused_home, watch
-from tests.system.test_link_viewer import LIVE, STANDARD, TorWindow
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 from tests.windowed import windowed

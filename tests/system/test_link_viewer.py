@@ -1,40 +1,31 @@
 """The viewer as a guest by link: Firefox with Tor Browser's preferences, real keys and clicks, and a real gateway."""
 
-import io
 import json
-from contextlib import asynccontextmanager
 from dataclasses import replace
-from fractions import Fraction
 
 import av
 import numpy as np
 import pytest
 import trio
-from PIL import Image
 
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.signing import KeyPair, digest
-from node.sharing.input.input_queue import LostKeys
 from node.sharing.policies.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind
-from node.testbed.tor_browser import PREFERENCES, SAFER, SAFEST
+from node.testbed.tor_browser import SAFER, SAFEST
 from pipeline.proofs.policy import sign_policy
-from pipeline.proofs.visit import verify_visit
 from pipeline.sources import sound
 from pipeline.stream import Fragment
-from pipeline.video.boxes import frame, segment_header, split_access_unit
 from tests.node.sharing.linked import OWNER, linked_desktop
+from tests.system.link_guest import BLUE, LIVE, RED, STANDARD, WITHOUT_WASM, visiting
 from tests.system.test_desk import MEASURE_PITCH
-from tests.system.waiting import awaited, within
+from tests.system.waiting import awaited
 from tests.viewer.build import VIEWER
-from tests.windowed import REAL_FOCUS, Window, windowed
+from tests.windowed import windowed
 
 pytestmark = pytest.mark.system
-LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"
 WARNS_BEFORE_CLOSING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
-STANDARD = {name: value for name, value in PREFERENCES.items() if not name.startswith("network.")} | REAL_FOCUS
-WITHOUT_WASM = STANDARD | {"javascript.options.wasm": False}
 NOSCRIPT_MEDIA = """() => {
   if (sessionStorage.allowsMedia) return
   MediaSource.prototype.addSourceBuffer = () => {
@@ -50,44 +41,7 @@ NOSCRIPT_MEDIA = """() => {
   }
 }"""
 """How NoScript blocks media at the Safer level, without its confirmation. Source: its media.js and PlaceHolder.js."""
-RED, BLUE = (200, 40, 60), (30, 90, 220)
-COLOUR_TOLERANCE = 9
-"""Less than the error of a conversion with BT.601 in place of BT.709."""
 STRANGER = KeyPair.from_seed(b"x" * 32)
-
-
-class Screen:
-    """Encodes a plain colour as Constrained Baseline, ten times a second. Neither side is a multiple of 16."""
-
-    def __init__(self, stage):
-        self._stage = stage
-        self.colour = RED
-        self.size = 650, 360
-
-    def _encoder(self):
-        encoder = av.CodecContext.create("libx264", "w")
-        encoder.width, encoder.height = self.size
-        encoder.pix_fmt, encoder.time_base = "yuv420p", Fraction(1, 10)
-        colours = "colorprim=bt709:transfer=bt709:colormatrix=bt709"
-        encoder.options = {"profile": "baseline", "preset": "ultrafast", "tune": "zerolatency", "x264-params": colours}
-        return encoder
-
-    async def run(self):
-        began = trio.current_time()
-        while True:
-            state, encoder, number = (self._stage.devices.keys, self.size), self._encoder(), 0
-            while state == (self._stage.devices.keys, self.size):  # a new encoder starts with a keyframe
-                number += 1
-                picture = av.VideoFrame.from_image(Image.new("RGB", self.size, self.colour))
-                picture = picture.reformat(format="yuv420p", dst_colorspace="ITU709")
-                picture.pts = number
-                (packet,) = encoder.encode(picture)
-                parameters, data, is_key = split_access_unit(bytes(packet))
-                data = b"".join(len(one).to_bytes(4, "big") + one for one in parameters) + data  # as for a link
-                header = segment_header(parameters, *self.size) if number == 1 else b""
-                at = Millis(1 + round(1000 * (trio.current_time() - began)))
-                self._stage.desk.show(Fragment(header + frame(number, at, data, key=is_key), at, at))
-                await trio.sleep(0.1)
 
 
 async def play_tone(desk):
@@ -102,104 +56,6 @@ async def play_tone(desk):
         frames = [bytes(packet) for packet in encoder.encode(samples)]
         desk.sound(Fragment(sound.fragment(number, start, frames), Millis(0), Millis(0)))
         await trio.sleep(4 * sound.SAMPLES / sound.RATE)
-
-
-class TorWindow(Window):
-    """A window whose page is told that it is at the corner of the screen, so its real position is measured."""
-
-    async def locate(self, selector, pixel=None):
-        await self.page.run("window.pointed = null; onpointermove = event => { pointed = [event.x, event.y] }")
-
-        async def point():
-            await self.xdotool("mousemove", 701, 500, "mousemove", 700, 500, "sleep", 0.1)
-            return await self.page.run("return pointed")
-
-        left, top = await awaited("pointer in the page", point)
-        x, y = await super().locate(selector, pixel)
-        return [x + 700 - round(left), y + 500 - round(top)]
-
-
-class Guest:
-    """A guest's browser and the desktop behind the link."""
-
-    def __init__(self, window, stage, folder):
-        self.window, self.stage, self.screen = window, stage, Screen(stage)
-        self.downloads, self.shared = folder / "downloads", folder / "shared"
-
-    async def agree(self):
-        await self.window.until("$('policy').open")
-        assert await self.window.until("$('consent-code').textContent") == self.stage.announced[-1].code
-        assert not self.stage.desk.guests
-        await self.window.click("#agree")
-        await self.window.until(LIVE)
-
-    async def sees(self, colour):
-        """Wait for a colour in a screenshot, because Tor Browser adds noise to what a page reads from a canvas."""
-        self.screen.colour = colour
-        seen = (0, 0, 0)
-        with within(lambda: f"the picture has the colour {seen} instead of {colour}"):
-            while max(abs(one - other) for one, other in zip(seen, colour, strict=True)) > COLOUR_TOLERANCE:
-                await trio.sleep(0.1)
-                picture = Image.open(io.BytesIO(await self.window.page.picture())).convert("RGB")
-                seen = picture.getpixel((picture.width // 3, picture.height // 2))
-
-    async def types(self, text):
-        done = self.stage.devices.done
-        done.clear()
-        await self.window.click("canvas")
-        await self.window.xdotool("type", text)
-        await awaited(f"the text {text}", lambda: "".join(one[1] for one in done if one[0] == "t") == text)
-
-    async def download(self, control, pattern):
-        await self.window.click(control)
-
-        def finished():
-            files = [file for file in self.downloads.glob(pattern) if file.stat().st_size]
-            return not [*self.downloads.glob("*.part")] and files
-
-        (file,) = await awaited(f"a download {pattern}", finished)
-        return file
-
-    async def saved_visit(self):
-        """Save the guest's file, and check that it verifies and that every frame of it plays."""
-        file = await self.download(
-            "#card-save", f"lucid-visit-{self.stage.desk.opening.session.hex()[:12]}-*Z-part1.mp4"
-        )
-        with file.open("rb") as opened:
-            verdict = verify_visit(opened)
-        assert (verdict.fault, verdict.gap_count) == (None, 0)
-        with av.open(file) as video:
-            assert sum(1 for _ in video.decode(video=0)) == verdict.frames > 0
-        assert not await self.window.page.run("return document.getElementById('evidence-problem').textContent")
-        return verdict
-
-    def events(self, kind):
-        return [fields for name, fields in self.stage.trail if name == kind]
-
-
-@asynccontextmanager
-async def visiting(folder, settings, **options):
-    driving = {
-        "browser.download.folderList": 2,
-        "browser.download.dir": str(folder / "downloads"),
-        "browser.download.alwaysOpenPanel": False,
-        "dom.disable_beforeunload": True,  # the browser's question would block its driver
-    }
-    async with (
-        linked_desktop(shared=folder / "shared", **options) as stage,
-        windowed("firefox", settings | driving) as window,
-    ):
-        guest, desk = Guest(TorWindow(window.page, window.display), stage, folder), stage.desk
-        for directory in (guest.downloads, guest.shared):
-            directory.mkdir(exist_ok=True)
-        for right in ("keyboard", "mouse"):
-            desk.allow(right)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(guest.screen.run)
-            nursery.start_soon(desk.monitor_guests)
-            nursery.start_soon(stage.files.announce)
-            yield guest
-            nursery.cancel_scope.cancel()
 
 
 async def check_chat(guest):
@@ -237,14 +93,6 @@ async def check_clipboard_panel(guest):
     await guest.window.click("#clipboard-send")
     await awaited("the clipboard's text", lambda: "some text" in guest.stage.devices.done)
     await guest.window.click("#panel-close")
-
-
-async def check_lost_keys_add_up(guest):
-    for total in (1, 2, 5):
-        guest.stage.devices.lost_keys = LostKeys(total, "busy")
-        guest.stage.desk.send_status()
-        await guest.window.until(f"$('note-text').textContent.startsWith('{total} of the keys')")
-    await guest.window.click("#note")
 
 
 async def check_sound(guest):
@@ -297,7 +145,6 @@ async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visi
         await check_chat(guest)
         await check_latched_alt(guest)
         await check_clipboard_panel(guest)
-        await check_lost_keys_add_up(guest)
         await check_sound(guest)
         await check_device_offer(guest)
 

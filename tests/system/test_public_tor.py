@@ -27,9 +27,9 @@ from tests.node.tor.distant_network import distant_network
 from tests.node.tor.echo import echo_at, echoed
 from tests.system import test_link
 from tests.system.homes import Homes, typed
+from tests.system.link_guest import LIVE
 from tests.system.test_desk import program
 from tests.system.test_link import folder, unused_home
-from tests.system.test_link_viewer import LIVE
 from tests.system.waiting import awaited, within
 from tests.windowed import Window
 

@@ -10,8 +10,8 @@ from pipeline.sources.x11.monitors import Monitor
 from pipeline.video.tiles import UUID
 from tests.node.sharing.linked import linked_desktop
 from tests.pipeline.textcard import LEGIBLE_DB
+from tests.system.link_guest import LIVE, STANDARD, WITHOUT_WASM
 from tests.system.scenes import BOTH, LOWER, SCROLLED, UPPER, SceneEncoder, sees
-from tests.system.test_link_viewer import LIVE, STANDARD, WITHOUT_WASM
 from tests.system.waiting import awaited
 from tests.windowed import windowed
 

@@ -20,8 +20,8 @@ from node.wallet.sign_in_factors import code_at
 from pipeline.clock import wall_ms
 from tests.reservations import free_display
 from tests.system.booted import ROOT, USER, booted
+from tests.system.link_guest import LIVE, TorWindow
 from tests.system.manual import recipe
-from tests.system.test_link_viewer import LIVE, TorWindow
 from tests.system.waiting import awaited
 from tests.windowed import REAL_FOCUS, windowed
 
