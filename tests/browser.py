@@ -257,6 +257,12 @@ class Browser:
         command = {"cmd": "Emulation.setEmulatedMedia", "params": wanted}
         await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
 
+    async def compose(self, text: str) -> None:
+        """Leave text unfinished in the focused field, as an input method does (Chromium only)."""
+        wanted = {"text": text, "selectionStart": len(text), "selectionEnd": len(text)}
+        command = {"cmd": "Input.imeSetComposition", "params": wanted}
+        await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
+
     async def _act(self, *sources: dict[str, Any]) -> None:
         await self._ask("POST", f"{self._session}/actions", {"actions": sources})
 

@@ -31,7 +31,7 @@ F9, C, V, X_KEY = 75, 54, 55, 53
 
 
 class OwnerConnection:
-    """The owner's end of the connection. It injects the viewer's input and records every message."""
+    """A desktop that acknowledges no input, as in release 0.4.0. It injects the viewer's input and records it."""
 
     def __init__(self, hands: X11InputInjector) -> None:
         self._hands = hands
@@ -42,7 +42,7 @@ class OwnerConnection:
         assert self._page is not None
         self._page.sendall(SharingMessage(kind, json.dumps(content).encode()).pack())
 
-    def allow(self, *rights: str, **more: int) -> None:
+    def allow(self, *rights: str, **more: object) -> None:
         result = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
         self.send(SharingMessageKind.RIGHTS, {"allowed": rights, **result, **more})
 
@@ -170,6 +170,27 @@ async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: s
         assert set(names_of(await guest.received())) == {"ctrl+4"}
 
 
+async def test_viewer_stops_after_a_loss_on_a_desktop_that_acknowledges_nothing(tmp_path: Path) -> None:
+    async with session("chromium", tmp_path) as guest:
+        window, line = guest.window, guest.line
+        line.allow(suspended="the recording is paused")
+        await window.until("lucid.suspended")
+        await window.xdotool("type", "abc")
+        await window.until("lucid.inputLoss")
+        line.allow("keyboard", "mouse")
+        await window.until("!lucid.suspended")
+        await window.xdotool("key", "Return")
+        assert "4 keys did not arrive" in await window.continue_input()
+        assert await guest.types("one") == "one"
+        line.allow("keyboard", "mouse", lost_keys={"total": 1, "reason": "the program is busy"})
+        assert "the program is busy" in await window.continue_input()
+        assert await guest.types("two") == "two"
+        line.send(SharingMessageKind.WELCOME, {"watches": False, "network": "", "received": {"since": 0, "count": 1}})
+        line.allow("keyboard", "mouse")
+        assert "the connection was lost" in await window.continue_input()
+        assert await guest.types("three") == "three"
+
+
 async def copy_in_another_window(window: Window, selection: str) -> None:
     """Leave the browser, put a text into a selection, and come back."""
     browser = await window.xdotool("getactivewindow")
@@ -193,9 +214,9 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
 
         assert await guest.pastes() == [], "an empty clipboard"
         await copies("password")
-        assert names_of(await guest.received([CTRL, V])) == [], (
-            "it is not allowed, and the desktop's clipboard was not meant"
-        )
+        await window.xdotool("key", "ctrl+v", "Return")
+        assert "may not paste your own clipboard" in await window.continue_input()
+        assert names_of(await guest.received()) == [], "the desktop's clipboard was not meant"
         assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
         await awaited("request to paste", lambda: guest.line.asked == ["paste"] * 2)
         guest.line.allow("keyboard", "mouse", "paste")
