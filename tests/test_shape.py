@@ -100,6 +100,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/indicator/",
         "node/sharing/input/input_queue.py",
         "node/sharing/input/key_readers.py",
+        "node/sharing/input/injector.py",
+        "node/sharing/input/x11_barrier.py",
         "node/sharing/input/keysyms.py",
         "node/sharing/input/layouts.py",
         "node/sharing/input/owner_activity.py",

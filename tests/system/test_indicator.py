@@ -18,6 +18,7 @@ from node.sharing.input.wayland_input import WaylandInputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
+from tests.injecting import play
 from tests.system.indicator import (
     centre,
     click_button,
@@ -263,10 +264,10 @@ async def test_sway_shows_indicator_above_full_screen_window() -> None:
 
             async def click(name: str) -> None:
                 x, y = await enabled_button(display, name)
-                hands.inject([["m", 5, 300]], lambda _: True)  # screenshots include the pointer
+                play(hands, [["m", 5, 300]])  # screenshots include the pointer
                 await until_visible()
                 way = [["m", x - 1, y], ["m", x, y]]  # Xwayland needs a motion after the pointer has entered
-                hands.inject([*way, ["b", 1, True, ""], ["b", 1, False, ""]], lambda _: True)
+                play(hands, [*way, ["b", 1, True, ""], ["b", 1, False, ""]])
 
             typed = folder / "typed"
             await sway(f"exec foot --fullscreen --app-id work sh -c 'cat >{typed}'")
@@ -278,7 +279,7 @@ async def test_sway_shows_indicator_above_full_screen_window() -> None:
                 desktop.show(asking(1))
                 await click("allow")
                 await calls.expect((1, "allow"))
-                hands.inject([["t", "mine\n"]], lambda _: True)
+                play(hands, [["t", "mine\n"]])
                 await awaited("text in the terminal", lambda: typed.exists() and typed.read_text() == "mine\n")
                 await click("move")
                 await indicator(display, lambda panel: panel.box.y + panel.box.height == 720)

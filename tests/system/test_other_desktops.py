@@ -15,7 +15,7 @@ from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
 from tests.desktops.desktop import BACKGROUND, MONITORS, Click, Desktop
 from tests.desktops.real.others import real_kwin, real_kwin_5, real_labwc
-from tests.node.sharing.test_portal_devices import ASCII, CLICK
+from tests.injecting import ASCII, CLICK, play
 from tests.system.homes import typed
 from tests.system.test_desk import folder
 from tests.system.test_portal import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.long
 
 
 async def send(devices: Devices, *events: Sequence[Any]) -> None:
-    await trio.to_thread.run_sync(devices.injector.inject, events, lambda _right: True)
+    await trio.to_thread.run_sync(play, devices.injector, events)
 
 
 async def check_typing(desktop: Desktop, devices: Devices, text: str, expected: str) -> None:

@@ -12,6 +12,7 @@ from node.sharing.host.rdp_host import rdp_server
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
+from tests.injecting import play
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
 from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.waiting import awaited, within
@@ -78,7 +79,7 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
             guest.press(F9)
             assert text_of(await program.take("F9")) == text + "\x03"
             assert not hands.owner_is_active, "an RDP guest is not the owner"
-            hands.inject([["t", "Zß€я"], ["k", "F9", ""]], lambda _right: True)
+            play(hands, [["t", "Zß€я"], ["k", "F9", ""]])
             assert text_of(await program.take("F9")) == "Zß€я", "a guest with a browser types beside it"
         hands.close()
         for keyboard in (guest, desktop):

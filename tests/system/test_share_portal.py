@@ -31,7 +31,7 @@ from pipeline.sources.x11.display import open_display
 from tests.desktops.desktop import WINDOW_SIZE, Desktop
 from tests.desktops.fake import fake_gnome
 from tests.desktops.matrix import on_desktops
-from tests.node.sharing.test_portal_devices import CLICK
+from tests.injecting import CLICK
 from tests.node.tor.road import no_network
 from tests.system.homes import typed
 from tests.system.test_desk import Program, folder, program

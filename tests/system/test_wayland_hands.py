@@ -14,8 +14,8 @@ from node.sharing.clipboards.clipboard import PICTURE
 from node.sharing.input import key_readers
 from node.sharing.input.devices import open_devices, session_of
 from pipeline.sources.desktop import virtual_display
+from tests.injecting import CLICK, RARE, during_halt, play, send, stopped
 from tests.keyboards import TEXTS
-from tests.node.sharing.test_x11_input import RARE, stopped
 from tests.system import test_wayland
 from tests.system.waiting import awaited
 
@@ -49,7 +49,7 @@ async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkey
 
         async def check_input(*what: object, expected: bytes) -> None:
             before = received.read_bytes()
-            await trio.to_thread.run_sync(injector.inject, what, {"keyboard", "mouse"}.__contains__)
+            await send(injector, *what)
             await awaited(f"{expected!r}", lambda: len(received.read_bytes()) >= len(before + expected))
             assert received.read_bytes() == before + expected
 
@@ -91,12 +91,74 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
         injector, *_ = await stack.enter_async_context(open_devices(display))
-        await awaited("first key", lambda: injector.inject([["t", "."]], lambda _right: True) or received.read_bytes())
-        with stopped(int((folder / "process").read_text())):
-            await trio.to_thread.run_sync(injector.inject, [["t", RARE + "\n"]], lambda _right: True)
-            await trio.sleep(1.5)  # long enough for a spare keycode to be reused too early
+        await awaited("first key", lambda: play(injector, [["t", "."]]) or received.read_bytes())
+        text = "a" * 600 + RARE + "\n"  # with a write for each key, the compositor would disconnect the program
+        async with during_halt(int((folder / "process").read_text()), send, injector, ["t", text], seconds=1.5):
+            assert not received.read_text().lstrip(".")
         await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
-        assert received.read_text().lstrip(".") == RARE + "\n"
+        assert received.read_text().lstrip(".") == text
+
+
+@pytest.mark.parametrize("terminal", ["foot", "xterm -e"])
+async def test_keys_follow_a_click_and_the_focus_is_observed(terminal, folder, monkeypatch):
+    start = TERMINAL.partition("exec foot")[0]
+    script = f"{start}{terminal} sh -c 'cat > a' & exec {terminal} sh -c 'cat > b'"
+    monkeypatch.setattr(test_wayland, "SESSION", script)
+    monkeypatch.setattr(test_wayland, "SWAY", test_wayland.SWAY + "focus_follows_mouse no\n")
+    files, sides = [folder / "a", folder / "b"], {"left": ["m", 300, 300], "right": ["m", 900, 300]}
+    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+        monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
+        injector, *_ = await stack.enter_async_context(open_devices(display))
+
+        def both_respond():
+            for side in sides.values():
+                play(injector, [side, *CLICK, ["t", "\n"]])
+            return all(file.exists() and file.read_text() for file in files)
+
+        await awaited("terminals", both_respond)
+        windows = set()
+        for name, side in [*sides.items()] * 20:
+            await send(injector, side, *CLICK, ["t", name + "\n"])
+            windows.add(injector.observe().focus)
+        await awaited("lines", lambda: sum(file.read_text().count("t") for file in files) == 40)
+        assert sorted(file.read_text().split() for file in files) == [["left"] * 20, ["right"] * 20]
+        assert windows == {1, 2}
+
+
+async def test_pastes_wait_for_a_halted_program_and_a_drag_is_cancelled(folder, monkeypatch):
+    monkeypatch.setattr(test_wayland, "SESSION", TERMINAL.replace("exec foot", "echo $$ >process; exec foot"))
+    received, limit = folder / "received", "node.sharing.clipboards.clipboard.PASTE_WAIT_S"
+    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+        monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
+        await awaited("terminal", received.exists)
+        injector, clipboard, _ = await stack.enter_async_context(open_devices(display))
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        nursery.start_soon(clipboard.watch, lambda: False, print)
+        await awaited("first key", lambda: play(injector, [["t", "."]]) or received.read_bytes())
+        terminal = int((folder / "process").read_text())
+
+        async def paste(text):
+            await clipboard.put(text)
+            await send(injector, ["k", "v", "cs"])
+            return await clipboard.wait_until_pasted()
+
+        async def log_in():
+            for text in ("user", "password"):
+                assert await paste(text)
+                await send(injector, ["t", "\n"])
+
+        monkeypatch.setattr(limit, 600)
+        async with during_halt(terminal, log_in, seconds=2.5) as is_waiting:
+            assert is_waiting()
+        monkeypatch.setattr(limit, 0.2)
+        with stopped(terminal):
+            assert not await paste("late")
+        await send(injector, ["m", 300, 300], ["m", 5, 5], CLICK[0], ["m", 300, 300])
+        injector.cancel()
+        await send(injector, ["t", "$"])
+        await awaited("last key", lambda: received.read_text().endswith("$"))
+        assert received.read_text().lstrip(".") == "user\npassword\n\x1b[M !!\x1b[M#!!$"
+        nursery.cancel_scope.cancel()
 
 
 async def test_xwayland_is_detected_by_extension_not_monitor_name(

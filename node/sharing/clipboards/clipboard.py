@@ -23,8 +23,13 @@ _ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
 """Equivalent type names."""
 _PREFERRED: Final = ("text/plain;charset=utf-8", TEXT, "text/plain", PICTURE)
 
-PASTE_WAIT_S: Final = 2.0
+PASTE_WAIT_S: Final = 10.0
 """How long later keys wait for a program to fetch what a guest has pasted."""
+POLL_S: Final = 0.01
+MANAGER_S: Final = 0.05
+"""Time for a Wayland desktop's clipboard manager to fetch a new selection, so that this is not mistaken for a paste."""
+INSERT_S: Final = 0.05
+"""Time for a program to insert what it has fetched. On Wayland, keys and content reach it by different routes."""
 PROGRAM_S: Final = 2.0
 """Time allowed for a Wayland program to send or receive clipboard data."""
 
@@ -52,20 +57,38 @@ class Clipboard(ABC):
         self.copies = 0
         """The number of copies made by programs. The viewer uses it to decide whose clipboard is newer."""
 
-    async def put(self, text: str) -> None:
-        """Put text on the clipboard."""
-        await self.offer({TEXT: text.encode()})
+    async def put(self, text: str) -> bool:
+        """Put text on the clipboard, and return whether the desktop accepted it."""
+        return await self.offer({TEXT: text.encode()})
 
     @abstractmethod
-    async def offer(self, what: Mapping[str, bytes]) -> None:
-        """Offer this content for pasting, under all equivalent type names."""
+    async def offer(self, what: Mapping[str, bytes]) -> bool:
+        """Offer this content under all equivalent type names, and return whether the desktop accepted it."""
 
-    async def wait_until_pasted(self) -> None:
-        """Wait until a program has read the clipboard. GTK pastes asynchronously, so later keys could overtake it."""
-        with trio.move_on_after(PASTE_WAIT_S):
-            while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
-                await trio.sleep(0.01)
-        self._is_unfetched = False
+    async def wait_until_pasted(self) -> bool:
+        """Wait for the program that was sent a paste shortcut, and return whether later input may follow.
+
+        After a timeout or a cancellation the content is withdrawn, so that a halted program cannot paste it later.
+        """
+        if not self._is_unfetched:
+            return True
+        try:
+            with trio.move_on_after(PASTE_WAIT_S):
+                await self._wait_for_fetch()
+            return not self._is_unfetched
+        finally:
+            if self._is_unfetched:
+                self._is_unfetched = False
+                self._withdraw()
+
+    async def _wait_for_fetch(self) -> None:
+        while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
+            await trio.sleep(POLL_S)
+        await trio.sleep(INSERT_S)
+
+    @abstractmethod
+    def _withdraw(self) -> None:
+        """Stop serving the offered content. Does not block."""
 
     async def watch(
         self,
@@ -116,12 +139,13 @@ class BlockingClipboard(Clipboard):
         self._one_at_a_time = trio.CapacityLimiter(1)
         self._waiting = trio.CancelScope()
 
-    async def offer(self, what: Mapping[str, bytes]) -> None:
-        """Offer this content for pasting, under all equivalent type names."""
+    async def offer(self, what: Mapping[str, bytes]) -> bool:
+        """Offer this content under all equivalent type names, which these desktops always accept."""
         try:
             await self._in_thread(lambda: self._own(what))
         finally:
             self._waiting.cancel()  # that may have read events, which then no longer show on the descriptor
+        return True
 
     async def _serve(self, may_leave: Callable[[], bool], report: Callable[[list[Copy]], None]) -> None:
         while True:

@@ -2,16 +2,21 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any
 
 import trio
 
-from node.sharing.clipboards.clipboard import PROGRAM_S, Clipboard, Copy, preferred_type, size_limit, with_aliases
+from node.sharing.clipboards.clipboard import (
+    MANAGER_S,
+    PROGRAM_S,
+    Clipboard,
+    Copy,
+    preferred_type,
+    size_limit,
+    with_aliases,
+)
 from pipeline.sources.portal.bus import PortalError
 from pipeline.sources.portal.session import PortalSession
-
-SETTLE_S: Final = 0.05
-"""Time for the desktop's clipboard manager to fetch a new selection, so that this is not mistaken for a paste."""
 
 
 class PortalClipboard(Clipboard):
@@ -27,8 +32,8 @@ class PortalClipboard(Clipboard):
         # GNOME 48's back end crashes if the session reads its own selection, so a read must never overlap an offer.
         self._turn = trio.Lock()
 
-    async def offer(self, what: Mapping[str, bytes]) -> None:
-        """Offer this content for pasting, under all equivalent type names."""
+    async def offer(self, what: Mapping[str, bytes]) -> bool:
+        """Offer this content under all equivalent type names, and return whether the desktop accepted it."""
         async with self._turn:
             self._offered, self._is_ours, self._is_unfetched = with_aliases(what), trio.Event(), False
             try:
@@ -36,13 +41,17 @@ class PortalClipboard(Clipboard):
                     await self._call("SetSelection", "a{sv}", {"mime_types": ("as", list(self._offered))})
                     with trio.move_on_after(PROGRAM_S):  # the paste keystroke must not overtake this
                         await self._is_ours.wait()
-                    await trio.sleep(SETTLE_S)
+                    await trio.sleep(MANAGER_S)
                     self._is_unfetched = True
             finally:
                 self._owners += not self._is_ours.is_set()
+            return self._is_unfetched
 
     def close(self) -> None:
         """Forget the offered content. The selection itself ends with the portal session."""
+        self._withdraw()
+
+    def _withdraw(self) -> None:
         self._offered = {}
 
     async def _serve(self, may_leave: Callable[[], bool], report: Callable[[list[Copy]], None]) -> None:
@@ -53,6 +62,7 @@ class PortalClipboard(Clipboard):
                         nursery.start_soon(self._give, signal.body[0], signal.body[1], self._is_unfetched)
                     elif signal.member == "SelectionOwnerChanged" and (kinds := self._note_owner(signal.body[0])):
                         self.copies += 1
+                        self._is_unfetched = False
                         report([])
                         if may_leave() and (kind := preferred_type(kinds)):
                             nursery.start_soon(self._fetch, kind, self._owners, report)
@@ -94,7 +104,7 @@ class PortalClipboard(Clipboard):
                         await pipe.send_all(data)
                         is_sent = True
             await self._call("SelectionWriteDone", "ub", serial, is_sent)
-        self._is_unfetched &= not is_paste
+        self._is_unfetched &= not (is_paste and is_sent)
 
     async def _open_pipe(self, method: str, signature: str, argument: object) -> trio.lowlevel.FdStream:
         (descriptor,) = await self._call(method, signature, argument)

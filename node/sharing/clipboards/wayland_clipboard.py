@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from node.sharing.clipboards.clipboard import (
+    MANAGER_S,
     PROGRAM_S,
     BlockingClipboard,
     Copy,
@@ -40,7 +41,10 @@ class _Selection(WaylandSession):
         self._offers = dict[int, list[str]]()
         self._device = self._source = self._copied = 0
         self._offered = dict[str, bytes]()
-        self.copies = self.fetches = 0
+        self._sources = set[int]()
+        """Our offers that the compositor has not cancelled yet."""
+        self.copies = 0
+        self.is_unfetched = False
         super().__init__(path, CaptureTarget("", ""))
 
     def _begin(self) -> None:
@@ -60,11 +64,19 @@ class _Selection(WaylandSession):
     def own(self, what: Mapping[str, bytes]) -> None:
         """Offer this content for pasting, under all equivalent type names."""
         self._offered, self._source = with_aliases(what), self._new()
+        self._sources.add(self._source)
         self._send(self._control, 0, struct.pack("=I", self._source))
         for name in (*self._offered, OURS):
             self._send(self._source, 0, pack_string(name))
         self._send(self._device, 0, struct.pack("=I", self._source))
         self._round_trip()  # the paste keystroke comes over another connection and must not overtake this
+        time.sleep(MANAGER_S)
+        self._round_trip()
+        self.is_unfetched = self._source in self._sources
+
+    def withdraw(self) -> None:
+        """Stop serving the offered content."""
+        self._offered = {}
 
     def poll(self, *, is_wanted: bool) -> list[Copy]:
         """Return the content copied since the last call, if `is_wanted`."""
@@ -96,15 +108,20 @@ class _Selection(WaylandSession):
                 if self._offers.pop(primary := struct.unpack("=I", body)[0], None) is not None:
                     self._send(primary, 1)
             case self._source, 0:
-                self._give(self._offered.get(unpack_string(body), b""), self._files.pop(0))
-                self.fetches += 1
+                self.is_unfetched &= not self._give(self._offered.get(unpack_string(body), b""), self._files.pop(0))
+            case _, 0 if thing in self._sources:  # a late request for an earlier paste
+                os.close(self._files.pop(0))
+            case _, 1 if thing in self._sources:  # it has been replaced
+                self._sources.remove(thing)
+                self._send(thing, 1)
+                self.is_unfetched &= thing != self._source
             case _ if thing in self._offers:
                 self._offers[thing].append(unpack_string(body))
             case _:
                 super()._event(thing, opcode, body)
 
-    def _give(self, data: bytes, fd: int) -> None:
-        """Write clipboard data to a program that is pasting."""
+    def _give(self, data: bytes, fd: int) -> bool:
+        """Write clipboard data to a program that is pasting, and return whether it took all of it."""
         os.set_blocking(fd, False)
         left = memoryview(data)
         until = time.monotonic() + PROGRAM_S
@@ -112,6 +129,7 @@ class _Selection(WaylandSession):
             while left and select.select([], [fd], [], max(0.0, until - time.monotonic()))[1]:
                 left = left[os.write(fd, left) :]
         os.close(fd)
+        return not left
 
 
 class WaylandClipboard(BlockingClipboard):
@@ -131,13 +149,15 @@ class WaylandClipboard(BlockingClipboard):
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
-        self._is_unfetched = True
-        self._selection.fetches = 0
+        self._is_unfetched = self._selection.is_unfetched
+
+    def _withdraw(self) -> None:
+        self._selection.withdraw()
 
     def _poll(self, *, is_wanted: bool) -> list[Copy]:
         news = self._selection.poll(is_wanted=is_wanted)
         self.copies = self._selection.copies
-        self._is_unfetched &= not self._selection.fetches
+        self._is_unfetched &= self._selection.is_unfetched
         return news
 
 

@@ -6,11 +6,13 @@ from contextlib import suppress
 from itertools import cycle
 from typing import Any, Final
 
+import trio
 from Xlib import X, Xatom
 from Xlib.protocol import event
 
 from node.sharing.clipboards.clipboard import (
     PICTURE,
+    POLL_S,
     TEXT,
     TEXT_BYTES_MAX,
     BlockingClipboard,
@@ -18,6 +20,7 @@ from node.sharing.clipboards.clipboard import (
     size_limit,
     with_aliases,
 )
+from node.sharing.input.key_readers import KeyReaders, focused_window, is_same_client
 from pipeline.sources.x11.display import DisplayClosedError, open_display
 
 PIECE_BYTES: Final = TEXT_BYTES_MAX
@@ -26,6 +29,8 @@ TRANSFERS_MAX: Final = 16
 """Maximum concurrent INCR transfers to programs."""
 SETTLE_S: Final = 0.05
 """Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
+IGNORED_S: Final = 2.0
+"""A program that responds but has fetched nothing this long after the shortcut does not paste with it."""
 
 
 class X11Clipboard(BlockingClipboard):
@@ -51,11 +56,35 @@ class X11Clipboard(BlockingClipboard):
         self._going = dict[tuple[int, int], tuple[Any, int, memoryview]]()
         """The remaining data of each outgoing INCR transfer, by window and property."""
         self._coming: tuple[str, bytearray] | None = None
+        self._readers_display = open_display(display)
+        self._readers = KeyReaders(self._readers_display)
+        self._is_withdrawn = False
+        self._owned_at = 0
+        self._stale_times = range(0)
+        """The server's times between the last withdrawn offer and the next, which identify a late request for it."""
 
     def close(self) -> None:
         """Close the connection, which gives up the selection."""
-        with suppress(DisplayClosedError):
-            self._display.close()
+        for connection in (self._display, self._readers_display):
+            with suppress(DisplayClosedError):
+                connection.close()
+
+    async def _wait_for_fetch(self) -> None:
+        await self._wait_for_program()
+        with trio.move_on_after(IGNORED_S):
+            await super()._wait_for_fetch()
+        await self._wait_for_program()
+        self._is_unfetched = False
+
+    async def _wait_for_program(self) -> None:
+        """Wait until the focused program has fetched the content or has processed all its input."""
+        await self._in_thread(self._readers.note)
+        while self._is_unfetched and not await self._in_thread(self._readers.caught_up):  # noqa: ASYNC110
+            await trio.sleep(POLL_S)
+        await self._in_thread(self._readers.forget)
+
+    def _withdraw(self) -> None:
+        self._offered, self._is_withdrawn = {}, True
 
     def _fileno(self) -> int:
         return int(self._display.fileno())
@@ -63,6 +92,7 @@ class X11Clipboard(BlockingClipboard):
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in with_aliases(what).items()}
         self._is_unfetched = True
+        self._readers.forget()
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
 
@@ -85,9 +115,19 @@ class X11Clipboard(BlockingClipboard):
                 copies += self._continue_transfer(happened)
             elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
                 owner = getattr(happened.owner, "id", happened.owner)
-                self.copies += owner not in {X.NONE, self._window.id}
+                self._note_owner(owner, happened.selection_timestamp)
                 is_new = is_wanted and owner != self._window.id
         return copies
+
+    def _note_owner(self, owner: int, since: int) -> None:
+        if owner == self._window.id:
+            if self._is_withdrawn:
+                self._stale_times = range(self._owned_at, since)
+            self._owned_at, self._is_withdrawn = since, False
+        else:
+            self.copies += owner != X.NONE
+            if self._display.get_selection_owner(self._clipboard) != self._window:
+                self._is_unfetched = False
 
     def _has_events(self) -> bool:
         self._display.flush()  # flush first: it also reads, and those events would no longer show on the socket
@@ -151,7 +191,8 @@ class X11Clipboard(BlockingClipboard):
         """Answer a program's request for the selection, or refuse it if the type is not offered."""
         atom = asked.property or asked.target
         to = asked.requestor
-        data = self._offered.get(asked.target)
+        is_stale = self._is_withdrawn or asked.time in self._stale_times
+        data = None if is_stale else self._offered.get(asked.target)
         if asked.target == self._targets:
             to.change_property(atom, Xatom.ATOM, 32, [self._targets, *self._offered])
         elif data is None:
@@ -169,8 +210,13 @@ class X11Clipboard(BlockingClipboard):
                 time=asked.time, requestor=to, selection=asked.selection, target=asked.target, property=atom
             )
         )
-        if data is not None:
-            self._display.sync()  # the next key comes over another connection
+        if data is not None and len(data) <= PIECE_BYTES:
+            self._note_fetch(to.id)
+
+    def _note_fetch(self, requestor: int) -> None:
+        """Note a complete transfer. One to a program without the focus, such as a clipboard manager, is no paste."""
+        focus = focused_window(self._display)  # also a round trip: the next key comes over another connection
+        if not focus or is_same_client(self._display, requestor, focus):
             self._is_unfetched = False
 
     def _send_piece(self, where: tuple[int, int]) -> None:
@@ -181,3 +227,5 @@ class X11Clipboard(BlockingClipboard):
         to.change_property(where[1], kind, 8, bytes(data[:PIECE_BYTES]))
         if data:
             self._going[where] = to, kind, data[PIECE_BYTES:]
+        else:
+            self._note_fetch(to.id)

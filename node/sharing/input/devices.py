@@ -1,7 +1,7 @@
 """Chooses how guests' input and the clipboard reach a desktop: through X11, wlroots' protocols or the portal."""
 
 # ruff: noqa: ARG002
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -13,7 +13,8 @@ from node.sharing.clipboards.portal_clipboard import PortalClipboard
 from node.sharing.clipboards.wayland_clipboard import WaylandClipboard
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.host.request import WINDOW_ONLY
-from node.sharing.input.input_queue import InputCounter, InputInjector, ignore_input
+from node.sharing.input.events import DesktopState
+from node.sharing.input.injector import InputCounter, InputInjector, ignore_input
 from node.sharing.input.portal_input import PortalInputInjector, find_back_end
 from node.sharing.input.wayland_input import WaylandInputInjector
 from node.sharing.input.wayland_keymap import KeymapWatcher
@@ -29,7 +30,7 @@ NO_CLIPBOARD: Final = "this desktop's portal gives no access to the clipboard he
 
 
 class NoInputInjector(InputInjector):
-    """Drops all input."""
+    """The injector of a desktop on which no guest can get the keyboard or the mouse."""
 
     def monitors(self) -> list[Monitor]:
         """Return an empty list: the picture is not divided into monitors."""
@@ -38,13 +39,10 @@ class NoInputInjector(InputInjector):
     def close(self) -> None:
         """Do nothing."""
 
-    def _is_visible(self) -> bool:
-        return False
+    def _observe(self) -> DesktopState:
+        return DesktopState()
 
-    def _stroke(self, keysym: int, modifiers: str) -> bool:
-        return False
-
-    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+    def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
         return False
 
     def _point(self, x: int, y: int) -> None:
@@ -54,9 +52,6 @@ class NoInputInjector(InputInjector):
         pass
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        pass
-
-    def _sync(self) -> None:
         pass
 
 

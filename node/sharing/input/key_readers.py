@@ -40,10 +40,16 @@ class _Reader:
 
 
 class KeyReaders:
-    """The programs that were sent a spare (temporarily remapped) key and may not have processed it yet."""
+    """The programs that were sent input, such as a spare (remapped) key, and may not have processed it yet."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, *, waits_for_running: bool = True) -> None:
+        """Take over the events of a connection.
+
+        Without `waits_for_running`, a program that answers no pings gets only UNKNOWN_S unless it is halted. A terminal
+        that is flooded with output is never idle, and yet reads its keys.
+        """
         self._display = connection
+        self._waits_for_running = waits_for_running
         self._root = connection.screen().root
         self._protocols, self._ping = (connection.intern_atom(name) for name in ("WM_PROTOCOLS", "_NET_WM_PING"))
         self._readers = dict[int, _Reader]()
@@ -52,18 +58,19 @@ class KeyReaders:
 
     def focus(self) -> int:
         """Return the ID of the window that receives keys, or 0."""
-        window = self._display.get_input_focus().focus
-        if window in (X.PointerRoot, self._root):
-            window = self._root.query_pointer().child
-        return int(getattr(window, "id", 0))
+        return focused_window(self._display)
 
     def note(self) -> None:
         """Remember that the focused program is being sent a temporarily remapped key."""
-        if window := self.focus():
+        self.watch(self.focus())
+
+    def watch(self, window: int) -> None:
+        """Start waiting for a window's program to process the input that it has been sent."""
+        if window:
             self._readers[window] = _Reader(self._display.create_resource_object("window", window), time.monotonic())
 
     def caught_up(self) -> bool:
-        """Return whether every program that was sent a remapped key has processed it. Does not block."""
+        """Return whether every watched program has processed its input. Does not block."""
         if not self._readers:
             return True
         answers = set[int]()
@@ -93,6 +100,12 @@ class KeyReaders:
         """Record that a key was sent, so that the next keymap change waits for the focused program again."""
         self._change_waits_since = None
 
+    def forget(self) -> None:
+        """Stop waiting for all programs."""
+        self._readers.clear()
+        self._root.change_attributes(event_mask=X.NoEventMask)
+        self._display.flush()
+
     def forget_unfocused(self) -> None:
         """Stop waiting for programs that no longer receive keys."""
         focus = self.focus()
@@ -101,12 +114,16 @@ class KeyReaders:
     def _is_busy(self, reader: _Reader) -> bool:
         reader.window.get_geometry()
         if reader.process is None:
-            reader.pinged, reader.process = self._pingable(reader.window), self._process(reader.window)
+            reader.pinged, reader.process = self._pingable(reader.window), process_of(self._display, reader.window.id)
         if reader.pinged is not None:
             reader.stamp = reader.stamp or self._send_ping(reader.pinged)
             return True
-        if (is_idle := _is_idle(reader.process)) is None:
-            return time.monotonic() - reader.since < UNKNOWN_S
+        if not self._waits_for_running and _is_halted(reader.process):
+            reader.since = time.monotonic()
+            return True
+        is_idle = _is_idle(reader.process)
+        if (is_idle is None or not self._waits_for_running) and time.monotonic() - reader.since >= UNKNOWN_S:
+            return False
         reader.idle = reader.idle + 1 if is_idle else 0
         return reader.idle < IDLE_SAMPLES
 
@@ -126,20 +143,56 @@ class KeyReaders:
         window.send_event(event.ClientMessage(window=window, client_type=self._protocols, data=data))
         return stamp
 
-    def _process(self, window: Any) -> int:
-        if not self._display.has_extension(res.extname):
-            return 0
-        reply = self._display.res_query_client_ids([{"client": window.id, "mask": res.LocalClientPIDMask}]).ids
-        return next((int(client.value[0]) for client in reply if client.value), 0)
+
+def focused_window(connection: Any) -> int:
+    """Return the ID of the window that receives keys, or 0."""
+    root = connection.screen().root
+    window = connection.get_input_focus().focus
+    if window in (X.PointerRoot, root):
+        window = root.query_pointer().child
+    return int(getattr(window, "id", 0))
+
+
+def is_same_client(connection: Any, window: int, other: int) -> bool:
+    """Return whether two windows were created over the same connection."""
+    return not (window ^ other) & ~connection.display.info.resource_id_mask
+
+
+def process_of(connection: Any, window: int) -> int:
+    """Return the ID of the process that created a window, or 0."""
+    if not (window and connection.has_extension(res.extname)):
+        return 0
+    reply = connection.res_query_client_ids([{"client": window, "mask": res.LocalClientPIDMask}]).ids
+    return next((int(client.value[0]) for client in reply if client.value), 0)
+
+
+def is_main_thread_idle(process: int) -> bool | None:
+    """Return whether the first thread of a process waits for input, or None if the process is not visible."""
+    try:
+        return _waits_for_input(Path(f"/proc/{process}"))
+    except OSError:
+        return None
 
 
 def _is_idle(process: int) -> bool | None:
     """Return whether a thread of a process waits for input, or None if the process is not visible."""
     try:
-        return any(
-            (thread / "stat").read_bytes().rpartition(b") ")[2].startswith(b"S")
-            and _WAITS_FOR_INPUT.search((thread / "wchan").read_text(encoding="utf-8"))
-            for thread in Path(f"/proc/{process}/task").iterdir()
-        )
+        return any(map(_waits_for_input, Path(f"/proc/{process}/task").iterdir()))
     except OSError:
         return None
+
+
+def _is_halted(process: int) -> bool:
+    """Return whether a process is stopped or waits for a disk."""
+    try:
+        return _state(Path(f"/proc/{process}")) in {b"T", b"t", b"D"}
+    except OSError:
+        return False
+
+
+def _waits_for_input(thread: Path) -> bool:
+    return _state(thread) == b"S" and bool(_WAITS_FOR_INPUT.search((thread / "wchan").read_text(encoding="utf-8")))
+
+
+def _state(thread: Path) -> bytes:
+    return (thread / "stat").read_bytes().rpartition(b") ")[2][:1]

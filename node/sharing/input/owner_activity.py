@@ -1,7 +1,7 @@
 """Detects when the owner of an X display uses the physical mouse or keyboard.
 
-Only the time of the last event and the keys that are currently down are stored. Source: the X Input Extension 2.2 (raw
-events).
+Only the time of the last event, the number of clicks and the keys that are currently down are stored. Source: the X
+Input Extension 2.2 (raw events).
 """
 
 import socket
@@ -22,6 +22,7 @@ HELD_S: Final = 10.0
 """The owner's priority while a key or button is held, which produces no events. After that it counts as stuck."""
 GUEST_DEVICES: Final = ("XTEST", "xrdpKeyboard", "xrdpMouse")
 """Parts of the names of the devices through which guests work."""
+_WHEEL_BUTTONS: Final = range(4, 8)
 _EVENTS: Final = (
     xinput.RawKeyPressMask
     | xinput.RawKeyReleaseMask
@@ -37,6 +38,8 @@ class OwnerActivity:
     def __init__(self, display: str) -> None:
         """Connect to the display and start the thread. Raises NoDisplayError."""
         self._display = connection = open_display(display)
+        self.clicks = 0
+        """How often the owner has pressed a button, not counting the wheel."""
         self._until = 0.0
         self._down = set[tuple[int, int]]()
         self._guests = set[int]()
@@ -90,3 +93,4 @@ class OwnerActivity:
         elif kind != xinput.RawMotion:
             self._down.discard(key)
         self._until = time.monotonic() + (HELD_S if self._down else QUIET_S)
+        self.clicks += kind == xinput.RawButtonPress and key[1] not in _WHEEL_BUTTONS

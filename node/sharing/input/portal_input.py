@@ -1,21 +1,22 @@
 """Input injection through the RemoteDesktop portal, as GNOME and KDE Plasma require on Wayland.
 
-The portal goes on accepting input when its video has stopped, so every event is checked against the live picture. An
-event that the portal refuses costs only that event. Source: org.freedesktop.portal.RemoteDesktop.
+The portal goes on accepting input when its video has stopped, so every event is checked against the live picture.
+Source: org.freedesktop.portal.RemoteDesktop.
 
 Wayland tells only the program that has the focus which layout is active, so the desktop is asked instead. Source: GNOME
 Shell's keyboardManager.js and status/keyboard.js; KWin's org.kde.KeyboardLayouts.
 """
 
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 import trio
 
-from node.sharing.input.input_queue import InputCounter, InputInjector, ignore_input
+from node.sharing.input.events import DesktopState, InputRefusedError
+from node.sharing.input.injector import InputCounter, InputInjector, ignore_input
 from node.sharing.input.layouts import MODIFIERS, Layouts, Stroke
 from node.sharing.input.wayland_input import BUTTONS, WHEEL
 from node.sharing.input.wayland_keymap import KeymapWatcher
@@ -33,10 +34,10 @@ BackEnd = Literal["gnome", "kde", "other"]
 REST_S: Final = 0.5
 """After this long without a guest's movement, the owner may have moved the pointer."""
 
-NOT_IN_LAYOUT: Final = "the owner's keyboard layout has no key for them, so paste such text instead"
+NOT_IN_LAYOUT: Final = "the owner's keyboard layout has no key for a character, so paste such text instead"
 NO_LAYOUT: Final = "the owner's keyboard layout cannot be read"
 UNKNOWN_LAYOUT: Final = "the owner's desktop does not reveal which layout is active, so paste such text instead"
-REFUSED: Final = "the owner's desktop refused them"
+REFUSED: Final = "the owner's desktop refused the input"
 SETTINGS: Final = "org.gnome.desktop.input-sources"
 IBUS: Final = "org.freedesktop.IBus"
 LAYOUTS_PER_KEYMAP: Final = 3
@@ -106,10 +107,9 @@ class PortalInputInjector(InputInjector):
         self._trio = trio.lowlevel.current_trio_token()
         self._layouts: Layouts | None = None
         self._active: int | None = None
-        """The keymap and the number of its active layout. Both are read again for each batch of keys."""
-        self._key_problem = ""
-        self._aim: tuple[int, int] | None = None
-        """The pixel of the picture at which the guest pointed last."""
+        """The keymap and the number of its active layout. The number is read again for each run of keys."""
+        self._back_end = back_end
+        self._is_cancelling = False
         self._reached: _StreamPixel | None = None
         self._moved_at = 0.0
         self._modifiers = dict[int, ExitStack]()
@@ -124,31 +124,45 @@ class PortalInputInjector(InputInjector):
         ]
 
     def close(self) -> None:
-        """Drop pending input, and release the buttons."""
-        self.discard()
+        """Cancel a drag."""
+        self.cancel()
 
-    def _is_visible(self) -> bool:
-        return self._portal.is_live
+    def _observe(self) -> DesktopState:
+        # The portal confirms an event before passing it on, so input would pile up before a halted desktop.
+        is_responding = self._in_trio(self._ping_back_end)
+        try:
+            self._layouts = self._keymap.layouts()
+        except TimeoutError:
+            is_responding = False
+        except (NoDisplayError, OSError):
+            self._layouts = None
+        return DesktopState(is_visible=is_responding and self._portal.is_live, is_settled=self._has_focus_had_time())
 
-    def _sync(self) -> None:
-        self._layouts = self._active = None
+    async def _ping_back_end(self) -> bool:
+        try:
+            if self._back_end != "other" and self._portal.is_live:
+                await self._portal.bus.call(f"{BACK_END}.{self._back_end}", PATH, "org.freedesktop.DBus.Peer.Ping")
+        except PortalError as problem:
+            return bool(problem.name)  # a refusal is an answer too
+        return True
+
+    def _give_up(self) -> None:
+        self._active = None
+        while self._modifiers:
+            self._modifiers.popitem()[1].close()
 
     # ------------------------------------------------------------------ keyboard
 
-    def _stroke(self, keysym: int, modifiers: str) -> bool:
-        strokes, self._key_problem = self._find(keysym, modifiers)
+    def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
+        strokes, problem = self._find(keysym, modifiers)
         if not strokes:
-            return False
+            # Pasting is no substitute: its shortcut depends on the focused program, which the portal does not reveal.
+            raise InputRefusedError(problem)
+        self._check_stall()
         if not all(map(self._press, strokes)):
-            self._key_problem = REFUSED
-            return False
-        if modifiers:  # a shortcut can switch the layout
-            self._sync()
-        return True
-
-    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:  # noqa: ARG002
-        # Pasting is no substitute: its shortcut depends on the focused program, which the portal does not reveal.
-        self._skip_key(self._key_problem)
+            raise InputRefusedError(REFUSED)
+        if modifiers or not coming:  # a shortcut can switch the layout
+            self._active = None
         return True
 
     def _find(self, keysym: int, modifiers: str) -> tuple[tuple[Stroke, ...], str]:
@@ -199,9 +213,16 @@ class PortalInputInjector(InputInjector):
     # ------------------------------------------------------------------ pointer
 
     def _point(self, x: int, y: int) -> None:
-        self._aim = x, y
         is_resting = time.monotonic() - self._moved_at > REST_S and not self._pressed
-        self._go(x, y, None if is_resting else self._reached)
+        if not self._go(x, y, None if is_resting else self._reached) and self._pressed:
+            raise InputRefusedError(REFUSED)
+
+    def _abort_drag(self) -> None:
+        self._is_cancelling = True
+        try:
+            super()._abort_drag()
+        finally:
+            self._is_cancelling = False
 
     def _go(self, x: int, y: int, start: _StreamPixel | None) -> bool:
         """Move the pointer to a pixel of the picture, and return whether it arrived. `start` is its known position."""
@@ -254,35 +275,43 @@ class PortalInputInjector(InputInjector):
     def _roll(self, down: int, right: int) -> None:
         for axis, steps in enumerate((down, right)):
             if steps:
-                self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps * (PLASMA_STEP if self._is_plasma else 1))
+                self._require("NotifyPointerAxisDiscrete", "ui", axis, steps * (PLASMA_STEP if self._is_plasma else 1))
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
         if not down:
             if number in BUTTONS:
-                self._notify("NotifyPointerButton", "iu", BUTTONS[number], 0, is_release=True)
+                self._require("NotifyPointerButton", "iu", BUTTONS[number], 0, is_release=True)
             self._modifiers.pop(number, ExitStack()).close()
-        elif number not in self._modifiers and self._is_on_target():
+        elif number not in self._modifiers:
+            if not self._is_on_target():
+                raise InputRefusedError(REFUSED)
+            self._check_stall()
+            self._active = None  # a click can switch the layout
             # They stay down with the button, because programs also look at the modifiers of the release.
             held = self._modifiers[number] = ExitStack()
             keysyms = [keysym for letter, keysym in MODIFIERS.items() if letter in modifiers]
             if not held.enter_context(self._holding(keysyms)):
-                return
+                raise InputRefusedError(REFUSED)
             if number in WHEEL:
                 self._roll(*WHEEL[number])
             else:
-                self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1)
+                self._require("NotifyPointerButton", "iu", BUTTONS[number], 1)
 
     def _stream_rects(self) -> list[tuple[PortalStream, Rect]]:
         return [(stream, stream.rect) for stream in self._portal.streams if stream.rect is not None]
 
     # ------------------------------------------------------------------ the portal
 
+    def _require(self, method: str, signature: str, *args: Any, is_release: bool = False) -> None:
+        if not self._notify(method, signature, *args, is_release=is_release):
+            raise InputRefusedError(REFUSED)
+
     def _notify(self, method: str, signature: str, *args: Any, is_release: bool = False) -> bool:
-        """Send one event, and return whether the portal took it. Only a release is sent without a live picture."""
+        """Send one event, and return whether the portal took it. Without a live picture, input is only ended."""
 
         async def send() -> bool:
             for _ in range(2):  # GNOME occasionally refuses a valid event
-                if not (is_release or self._portal.is_live):
+                if not (is_release or self._is_cancelling or self._portal.is_live):
                     break
                 try:
                     await self._portal.call("RemoteDesktop", method, f"a{{sv}}{signature}", {}, *args)

@@ -2,25 +2,29 @@
 
 wlroots compositors support these: labwc (used by Raspberry Pi OS), Sway and Wayfire. The virtual keyboard has its own
 US layout, in which the keys F13 to F24 have eight levels for other characters. The owner's layout and locks do not
-apply to it.
+apply to it. The compositor is also the window manager and handles requests in order, so keys cannot overtake a click.
+Only Xwayland has to be waited for, because it receives the keys and the focus over different connections.
 
-Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml; linux/input-event-codes.h.
+Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml,
+wlr-foreign-toplevel-management-unstable-v1.xml; linux/input-event-codes.h.
 """
 
 import os
 import struct
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Final
 
 from Xlib import XK, error
 
-from node.sharing.input.input_queue import InputCounter, InputInjector, ignore_input
+from node.sharing.input.events import DesktopState, InputEvent
+from node.sharing.input.injector import InputCounter, InputInjector, ignore_input, may_move_focus
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.keysyms import FUNCTION_KEYS, VOID
 from node.sharing.input.spare_keys import LEARN_S, Slot, SpareKeys
+from node.sharing.input.x11_barrier import XBarrier
 from pipeline.sources.wayland import OUTPUT, WaylandSession
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import Monitor
@@ -29,6 +33,9 @@ from pipeline.sources.x11.viewport import X_SESSION, CaptureTarget
 SEAT = "wl_seat"
 KEYBOARDS = "zwp_virtual_keyboard_manager_v1"
 POINTERS = "zwlr_virtual_pointer_manager_v1"
+WINDOWS = "zwlr_foreign_toplevel_manager_v1"
+ACTIVATED: Final = 2
+"""The state of the window that has the focus."""
 
 ROWS: Final = {
     2: ("1234567890-=", "!@#$%^&*()_+"),
@@ -97,14 +104,20 @@ STEP: Final = 15 << 8
 
 
 class _Input(WaylandSession):
-    """The virtual devices, and the size of their monitor."""
+    """The virtual devices, the size of their monitor and the focus."""
 
-    wanted: Mapping[str, int] = {OUTPUT: 4, SEAT: 1, KEYBOARDS: 1, POINTERS: 2}
+    wanted: Mapping[str, int] = {OUTPUT: 4, SEAT: 1, KEYBOARDS: 1, POINTERS: 2, WINDOWS: 1}
 
     def __init__(self, path: str, monitor: str) -> None:
         self._sizes = dict[int, tuple[int, int]]()
         self._strokes = bytearray()
         """Unsent keystrokes. A compositor disconnects a busy program after a few hundred writes, however small."""
+        self._window_list = 0
+        self._windows = dict[int, int]()
+        """A serial number for each window, because the compositor reuses their IDs."""
+        self._windows_seen = 0
+        self.focus = 0
+        """The serial number of the active window, or 0."""
         super().__init__(path, CaptureTarget(monitor, ""))
 
     @property
@@ -115,7 +128,7 @@ class _Input(WaylandSession):
         return (height, width) if self._outputs[self._output][1] % 2 else (width, height)
 
     def _begin(self) -> None:
-        if not all(self._globals.values()):
+        if not all(self._globals[name] for name in (SEAT, KEYBOARDS, POINTERS)):
             raise NoDisplayError(f"the compositor of {self._name} does not support virtual input devices: {X_SESSION}")
         seat, keyboards, pointers = (
             self._bind_global(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS)
@@ -123,12 +136,25 @@ class _Input(WaylandSession):
         self._keyboard, self._pointer = self._new(), self._new()
         self._send(keyboards, 0, struct.pack("=II", seat, self._keyboard))
         self._send(pointers, 2, struct.pack("=III", seat, self._output, self._pointer))
+        if self._globals[WINDOWS]:
+            self._window_list = self._bind_global(WINDOWS, self._globals[WINDOWS][0])
         self._round_trip()
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         super()._event(thing, opcode, body)
         if thing in self._outputs and opcode == 1 and body[0] & 1:  # the current mode
             self._sizes[thing] = struct.unpack_from("=ii", body, 4)
+        elif thing == self._window_list and opcode == 0:
+            self._windows_seen += 1
+            self._windows[struct.unpack("=I", body)[0]] = self._windows_seen
+        elif thing in self._windows and opcode in {4, 6}:  # its states, or it has closed
+            if (ACTIVATED,) in struct.iter_unpack("=I", body[4:]):
+                self.focus = self._windows[thing]
+            elif self.focus == self._windows[thing]:
+                self.focus = 0
+            if opcode == 6:
+                del self._windows[thing]
+                self._send(thing, 7)
 
     def layout(self, text: str) -> None:
         """Upload a new keymap."""
@@ -173,9 +199,11 @@ class WaylandInputInjector(InputInjector):
         """Create the devices. `xwayland` is the session's X display, if known. Raises NoDisplayError."""
         super().__init__(count)
         self._input = _Input(path, monitor)
+        self._is_batching = False
         # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
         self._display = open_display(xwayland) if xwayland else None
         self._x_readers = KeyReaders(self._display) if xwayland else None
+        self._x_barrier = XBarrier(xwayland) if xwayland else None
         self._spare = SpareKeys(self._x_caught_up)
         self._spare.meanings = {Slot(code, level): 0 for level in range(len(LEVELS)) for code in BORROWED}
         self._load_keymap()
@@ -185,23 +213,40 @@ class WaylandInputInjector(InputInjector):
         return []
 
     def close(self) -> None:
-        """Drop pending input and close the connection, which removes the devices."""
+        """Cancel a drag and close the connection, which removes the devices."""
         with self._lock:
             with suppress(OSError, NoDisplayError):  # the session may be over
-                self.discard()
-                self._sync()
+                self.cancel()
             self._input.close()
-            if self._display is not None:
+            for connection in filter(None, (self._display, self._x_barrier)):
                 with suppress(OSError, error.ConnectionClosedError):
-                    self._display.close()
+                    connection.close()
 
-    def _sync(self) -> None:
-        self._input.sync()
+    def _observe(self) -> DesktopState:
+        if not self._is_batching:
+            self._input.sync()
+        self._is_batching = False  # if the announced key does not follow, the next call sends the batch
+        return DesktopState(focus=self._input.focus, is_settled=self._is_settled())
 
-    def _is_visible(self) -> bool:
-        return True
+    def _is_settled(self) -> bool:
+        if self._x_barrier:
+            with suppress(error.ConnectionClosedError):
+                return self._x_barrier.is_passed()
+            self._x_barrier = None
+        return self._has_focus_had_time()
+
+    def _apply(self, event: InputEvent, coming: Sequence[int]) -> bool:
+        if self._x_barrier and self._display and may_move_focus(event):
+            self._input.sync()
+            with suppress(error.ConnectionClosedError):
+                for _ in range(2):  # Xwayland reads earlier keys in one turn of its loop, and routes them in the next
+                    self._display.sync()
+            self._check_stall()
+            self._x_barrier.after_focus_change()
+        return super()._apply(event, coming)
 
     def _give_up(self) -> None:
+        self._input.sync()
         if self._x_readers:
             with suppress(error.ConnectionClosedError):
                 self._x_readers.forget_unfocused()
@@ -229,8 +274,9 @@ class WaylandInputInjector(InputInjector):
         elif down:
             self._roll(*WHEEL[number])
         self._input.set_modifiers(0)
+        self._input.sync()
 
-    def _stroke(self, keysym: int, modifiers: str) -> bool:
+    def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
         code, shift = KEY_POSITIONS.get(keysym, (0, 0))
         if code and not (shift and _level(modifiers) == 0):  # an added Shift would make another shortcut
             if (
@@ -242,23 +288,27 @@ class WaylandInputInjector(InputInjector):
             if self._x_readers:
                 with suppress(error.ConnectionClosedError):
                     self._x_readers.note()
+            self._check_stall()
             self._spare.use(slot)
             self._input.key(slot.code, _bits(modifiers) | LEVELS[slot.level])
         else:
+            self._borrow(keysym, modifiers, coming)
             return False
         if self._x_readers:
             self._x_readers.key_sent()
+        self._is_batching = bool(coming) and not modifiers
+        if not self._is_batching:
+            self._input.sync()
         return True
 
-    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> None:
+        self._input.sync()
         with suppress(error.ConnectionClosedError):
             if self._x_readers and not self._x_readers.allow_keymap_change():
-                return False
+                return
         missing = (later for later in coming if later not in KEY_POSITIONS)
-        if not self._spare.assign(chain([keysym], missing), level=_level(modifiers)):
-            return False
-        self._load_keymap()
-        return True
+        if self._spare.assign(chain([keysym], missing), level=_level(modifiers)):
+            self._load_keymap()
 
     def _load_keymap(self) -> None:
         rows = list[str]()

@@ -6,15 +6,25 @@ protocols.
 """
 
 import time
-from collections.abc import Iterable
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
-from Xlib import X
+from Xlib import XK, X, error
 from Xlib.ext import xtest
 
-from node.sharing.input.input_queue import RETRY_S, InputCounter, InputInjector, ignore_input, wheel_buttons
+from node.sharing.input.events import DesktopState, InputEvent
+from node.sharing.input.injector import (
+    RETRY_S,
+    InputCounter,
+    InputInjector,
+    ignore_input,
+    may_move_focus,
+    wheel_buttons,
+)
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.owner_activity import OwnerActivity
+from node.sharing.input.x11_barrier import XBarrier
 from node.sharing.input.x11_keyboard import XKeyboard
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import Monitor, monitors, select_monitor
@@ -23,6 +33,7 @@ SIDE_MAX: Final = 0x7FFF
 """The maximum width and height of a screen in the X protocol."""
 CLOSING_S: Final = 3.0
 """How long busy programs get to read the last spare keys before their mappings are removed."""
+_COPY_KEYS: Final = frozenset({(XK.XK_c, "c"), (XK.XK_C, "cs"), (XK.XK_x, "c"), (XK.XK_Insert, "c")})
 
 
 class X11InputInjector(InputInjector):
@@ -35,8 +46,14 @@ class X11InputInjector(InputInjector):
         self._monitor = monitor
         self._display = open_display(display)
         self._readers = KeyReaders(self._display)
-        self._keyboard = XKeyboard(self._display, self._readers)
+        self._keyboard = XKeyboard(self._display, self._readers, self._check_stall)
+        self._barrier = XBarrier(display)
         self._owner = OwnerActivity(display)
+        self._root = self._display.screen().root
+        self._cover = self._root.create_window(0, 0, SIDE_MAX, SIDE_MAX, 0, 0, X.InputOnly, override_redirect=True)
+        self._focused = self._top_level = 0
+        self._hovered: object = None
+        self._earlier_drag_source: object = None
 
     @property
     def owner_is_active(self) -> bool:
@@ -49,16 +66,17 @@ class X11InputInjector(InputInjector):
             return [] if self._monitor else monitors(self._display)
 
     def close(self) -> None:
-        """Drop pending input, release the buttons and unmap the spare keys."""
+        """Cancel a drag, and unmap the spare keys."""
         self._owner.close()
         with self._lock:
-            self.discard()
+            self.cancel()
             deadline = time.monotonic() + CLOSING_S
             while not self._keyboard.spare.settle() and time.monotonic() < deadline:
                 time.sleep(RETRY_S)
             self._keyboard.close()
             self._display.sync()
             self._display.close()
+            self._barrier.close()
 
     def _area(self) -> tuple[int, int, int, int] | None:
         """Return the left, top, width and height of the shared area, or None while its monitor is missing."""
@@ -69,39 +87,85 @@ class X11InputInjector(InputInjector):
         except NoDisplayError:  # it was unplugged
             return None
 
-    def _is_visible(self) -> bool:
-        return self._area() is not None
-
-    def _sync(self) -> None:
-        self._display.sync()
+    def _observe(self) -> DesktopState:
+        if self.owner_is_active:  # a guest's Alt must not apply to the owner's keys
+            self._keyboard.release_modifiers()
         self._keyboard.spare.settle()
+        is_settled = self._barrier.is_passed()
+        is_visible = self._area() is not None
+        return DesktopState(self._focus(), self.owner_is_active, self._owner.clicks, is_visible, is_settled)
 
     def _focus(self) -> int:
-        return self._readers.focus()
+        """Return the top-level window that has the focus, which programs move between their inner windows."""
+        if (focused := self._readers.focus()) != self._focused:
+            window = self._display.create_resource_object("window", focused)
+            with suppress(error.XError):
+                while (parent := window.query_tree().parent) and parent != self._root:
+                    window = parent
+            self._focused, self._top_level = focused, window.id
+        return self._top_level
+
+    def _apply(self, event: InputEvent, coming: Sequence[int]) -> bool:
+        if self._keyboard.lingering or not super()._apply(event, coming):
+            return False
+        if event.kind == "k":
+            if may_move_focus(event):
+                self._barrier.after_shortcut(self._keyboard.release_modifiers)
+            if event.is_paste_key or event.values in _COPY_KEYS:
+                self._barrier.after_clipboard_key(is_paste=event.is_paste_key)
+        return True
 
     def _give_up(self) -> None:
+        self._keyboard.release_modifiers()
+        self._cover.unmap()
+        self._barrier.clear()
         self._readers.forget_unfocused()
+
+    def _abort_drag(self) -> None:
+        self._keyboard.release_modifiers()
+        # Escape cancels drag and drop. In any other drag it would reach the program, and might close a dialog.
+        if (source := self._drag_source()) and source != self._earlier_drag_source:
+            self._keyboard.stroke(XK.XK_Escape, "")
+        # Under an invisible window the pointer has left the pressed widget, so the release is neither click nor drop.
+        self._cover.configure(stack_mode=X.Above)
+        self._cover.map()
+        super()._abort_drag()
+
+    def _drag_source(self) -> object:
+        return self._display.get_selection_owner(self._display.get_atom("XdndSelection"))
 
     def _point(self, x: int, y: int) -> None:
         if area := self._area():
             left, top, width, height = area
             x = left + max(0, min(x, width - 1))
             y = top + max(0, min(y, height - 1))
+            self._check_stall()
             xtest.fake_input(self._display, X.MotionNotify, x=x, y=y)
+            if (hovered := self._root.query_pointer().child) != self._hovered and not self._pressed:
+                self._hovered = hovered
+                self._barrier.after_focus_change()
 
     def _roll(self, down: int, right: int) -> None:
         with self._keyboard.holding(""):
             for number in wheel_buttons(down, right):
                 for kind in (X.ButtonPress, X.ButtonRelease):
                     xtest.fake_input(self._display, kind, number)
+        self._display.sync()
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        if not self._pressed:
+            self._earlier_drag_source = self._drag_source()
+        window = self._barrier.window_under_pointer()
         # Pressing the keys again for the release would be a double tap of Shift or Ctrl, which programs act on.
         with self._keyboard.holding(modifiers, with_keys=down):
             xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
+        self._display.sync()
+        # Waiting for the program after the press as well would lengthen the click.
+        self._barrier.after_button(0 if down else window)
 
-    def _stroke(self, keysym: int, modifiers: str) -> bool:
-        return self._keyboard.stroke(keysym, modifiers)
-
-    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        return self._keyboard.borrow(keysym, modifiers, coming)
+    def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
+        if not self._keyboard.stroke(keysym, modifiers):
+            self._keyboard.borrow(keysym, modifiers, coming)
+            return False
+        self._display.sync()
+        return True

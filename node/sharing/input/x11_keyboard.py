@@ -2,10 +2,12 @@
 
 The layout and the state are read before every stroke. Locks, the active group and modifiers that the owner holds are
 set aside for the stroke and restored after it, all in one write, so that nothing stays changed if this process ends.
+Only the modifiers of a shortcut with Alt or Super stay down, until `release_modifiers`: a window switcher has to grab
+the keyboard before it can see the release that closes it.
 """
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -13,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from Xlib import XK, X
 from Xlib.ext import xtest
 
+from node.sharing.input.events import InputRefusedError
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.keysyms import FUNCTION_KEYS, VOID, is_letter
 from node.sharing.input.spare_keys import LEARN_S, Slot, SpareKeys
@@ -22,6 +25,7 @@ LEVEL_3 = 0xFE03
 LEVEL_5 = 0xFE11
 """ISO_Level3_Shift (AltGr) and ISO_Level5_Shift."""
 NO_KEY: Final = 8
+NO_SPARE_KEY: Final = "the owner's keyboard layout has no spare key for a character, so paste such text instead"
 _LOCKS: Final = frozenset({XK.XK_Caps_Lock, XK.XK_Shift_Lock, XK.XK_Num_Lock})
 _MODIFIERS: Final = (
     *(XK.XK_Control_L, XK.XK_Control_R, XK.XK_Alt_L, XK.XK_Alt_R, XK.XK_Super_L, XK.XK_Super_R),
@@ -39,8 +43,9 @@ class _KeyPosition(NamedTuple):
 class XKeyboard:
     """The guest's keyboard on one X display."""
 
-    def __init__(self, connection: Any, readers: KeyReaders) -> None:
-        """Initialise XKB on the connection. Raises NoDisplayError."""
+    def __init__(self, connection: Any, readers: KeyReaders, before_write: Callable[[], None]) -> None:
+        """Initialise XKB on the connection. `before_write` may raise to abandon an event. Raises NoDisplayError."""
+        self._before_write = before_write
         self._display = connection
         self._xkb = Xkb(connection)
         self._readers = readers
@@ -51,6 +56,8 @@ class XKeyboard:
         """The layout to which the spare keys were last matched."""
         self._restored = list[int]()
         """The owner's modifiers that XTEST pressed again, and still counts as down."""
+        self.lingering = list[int]()
+        """The modifier keys of the last shortcut that are still down."""
 
     def stroke(self, keysym: int, modifiers: str) -> bool:
         """Press and release a key, or return False if the layout has none for the keysym."""
@@ -64,10 +71,21 @@ class XKeyboard:
                 if keysym == self.spare.meanings[Slot(key.code, level)]:
                     self.spare.use(Slot(key.code, level))
         during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), key.group)
-        with self._only(key.modifiers, keymap, state, during, held):
+        lingers = ("a" in modifiers or "m" in modifiers) and not held
+        with self._only(key.modifiers, keymap, state, during, held, lingers=lingers):
             self._keys(X.KeyPress, [key.code])
             self._keys(X.KeyRelease, [key.code])
         return True
+
+    def release_modifiers(self) -> None:
+        """Complete the last shortcut."""
+        if self.lingering:
+            state = self._xkb.state()
+            with self._uninterrupted():
+                self._keys(X.KeyRelease, reversed(self.lingering))
+                self._xkb.lock(state)
+            self.lingering = []
+            self._display.sync()
 
     @contextmanager
     def holding(self, modifiers: str, *, with_keys: bool = True) -> Iterator[None]:
@@ -114,17 +132,19 @@ class XKeyboard:
         kept = {slot: keysym for slot, keysym in self.spare.meanings.items() if slot.code in self._written}
         self.spare.meanings = {Slot(code, level): 0 for level in (0, 1) for code in keymap.unused} | kept
 
-    def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Map a keysym, and as many queued ones as fit, to unused keys. Return False to retry later."""
+    def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> None:
+        """Map a keysym, and as many queued ones as fit, to unused keys if the programs are ready for that."""
         keymap, state, _ = self._read()
+        if not self.spare.meanings:
+            raise InputRefusedError(NO_SPARE_KEY)
         if not self._readers.allow_keymap_change():
-            return False
+            return
         # A keysym on a spare key counts as missing, because an earlier one may be about to take its place.
         borrowed = set(self.spare.meanings.values())
         missing = (later for later in coming if later in borrowed or _find(keymap, state, later, "") is None)
         level = int("s" in modifiers) if modifiers or keysym in FUNCTION_KEYS else None
         if not (changed := self.spare.assign(chain([keysym], missing), level=level)):
-            return False
+            return
         with self._uninterrupted():
             for code in {slot.code for slot in changed}:
                 # The server would fill an empty level with the other case of a letter.
@@ -134,11 +154,17 @@ class XKeyboard:
         self._keymap = None
         self._display.sync()
         time.sleep(LEARN_S)
-        return True
 
     @contextmanager
     def _only(
-        self, modifiers: int, keymap: Keymap, before: LockState, during: LockState, held: list[int]
+        self,
+        modifiers: int,
+        keymap: Keymap,
+        before: LockState,
+        during: LockState,
+        held: list[int],
+        *,
+        lingers: bool = False,
     ) -> Iterator[None]:
         """Set exactly the given layout group and modifiers while the context is active."""
         codes = list[int]()
@@ -152,6 +178,7 @@ class XKeyboard:
                     pressed |= bit
         keyless = modifiers & ~pressed
         is_changed = during != before or bool(held)
+        self._before_write()
         with self._uninterrupted():
             self._keys(X.KeyRelease, held)
             if is_changed:
@@ -162,7 +189,10 @@ class XKeyboard:
             yield
             if keyless:
                 self._xkb.lock(during)
-            self._keys(X.KeyRelease, reversed(codes))
+            if lingers:
+                self.lingering = codes
+            else:
+                self._keys(X.KeyRelease, reversed(codes))
             self._keys(X.KeyPress, held)
             if is_changed:
                 self._xkb.lock(before)

@@ -27,7 +27,7 @@ from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import pack_string, unpack_string
 from tests.desktops.desktop import TEXT, session_folder
 from tests.desktops.fake.keyboard import SHIFT, Keyboard
-from tests.node.sharing.test_portal_devices import ASCII
+from tests.injecting import ASCII, send
 
 Version = tuple[int, ...]
 VERSIONS = [(6, 3, 5), (6, 5, 3)]
@@ -46,7 +46,7 @@ class Plasma:
     opened: Devices
 
     def __init__(self, version: Version, layouts: str, active: int) -> None:
-        self.version, self.bus = version, SimpleNamespace(is_running=self._is_running, call=self._get_layout)
+        self.version, self.bus = version, SimpleNamespace(is_running=self._is_running, call=self._call_bus)
         self.abilities = SimpleNamespace(remote_desktop=2, clipboard=int(version >= (6, 4)))
         self.has_clipboard = version >= (6, 5, 3)
         self.distances = [0, 0]
@@ -59,13 +59,15 @@ class Plasma:
         """The keysym of each key and the number of each button, with the modifiers that were down."""
         self._active, self._keyboard, self._first = active, Keyboard(layouts, active), Keyboard(layouts, 0)
 
-    async def send(self, *events: Sequence[Any]) -> None:
-        await trio.to_thread.run_sync(self.opened.injector.inject, events, lambda _right: True)
+    async def send(self, *events: Sequence[Any]) -> str | None:
+        return await send(self.opened.injector, *events)
 
     async def _is_running(self, service: str) -> bool:
         return service == "org.freedesktop.impl.portal.desktop.kde"
 
-    async def _get_layout(self, *target: str) -> tuple[int]:
+    async def _call_bus(self, *target: str) -> tuple[int, ...]:
+        if target[2] == "org.freedesktop.DBus.Peer.Ping":
+            return ()
         assert target == ("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.getLayout")
         return (self._active,)
 
@@ -174,8 +176,8 @@ async def test_characters_are_typed_in_the_active_layout(
     version: Version, layouts: str, active: int, text: str
 ) -> None:
     async with sharing(version, layouts, active) as plasma:
-        await plasma.send(["t", text], ["t", "ñ" if "ru" in layouts else "ж"])
-    assert (plasma.typed, plasma.opened.injector.lost_keys) == (text, (1, NOT_IN_LAYOUT))
+        refusal = await plasma.send(["t", text], ["t", "ñ" if "ru" in layouts else "ж"])
+    assert (plasma.typed, refusal) == (text, NOT_IN_LAYOUT)
 
 
 @pytest.mark.parametrize("version", VERSIONS, ids=str)

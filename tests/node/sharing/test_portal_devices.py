@@ -16,7 +16,6 @@ import trio
 
 from node.sharing.clipboards.clipboard import PICTURE, TEXT_BYTES_MAX
 from node.sharing.input.devices import NO_CLIPBOARD, Devices, open_devices
-from node.sharing.input.input_queue import NO_VIDEO
 from node.sharing.input.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT, layout_in_settings
 from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
@@ -25,10 +24,9 @@ from pipeline.sources.wayland import list_connectors
 from tests.desktops.desktop import Click, Desktop, Size
 from tests.desktops.fake import fake_gnome
 from tests.desktops.matrix import on_desktops
+from tests.injecting import ASCII, CLICK, send
 from tests.system.waiting import awaited
 
-CLICK = ["b", 1, True, ""], ["b", 1, False, ""]
-ASCII = "".join(map(chr, range(32, 127)))
 ONE = ((1280, 720),)
 
 
@@ -39,13 +37,13 @@ class Stage:
     devices: Devices
     counted: Counter[tuple[str, str]]
 
-    async def send(self, *events: Sequence[Any]) -> None:
-        await trio.to_thread.run_sync(self.devices.injector.inject, events, lambda _right: True)
+    async def send(self, *events: Sequence[Any]) -> str | None:
+        return await send(self.devices.injector, *events)
 
-    async def check_typing(self, text: str, expected: str | None = None) -> None:
+    async def check_typing(self, text: str, expected: str | None = None, refusal: str | None = None) -> None:
         """Type a text and a tab, which every layout has, and compare what arrives before the tab."""
         self.desktop.forget_input()
-        await self.send(["t", text])
+        assert await self.send(["t", text]) == refusal
         await self.send(["t", "\t"])
         await awaited("tab", lambda: self.desktop.typed().endswith("\t"))
         assert self.desktop.typed() == (text if expected is None else expected) + "\t"
@@ -83,29 +81,26 @@ async def test_characters_are_typed_in_the_active_layout_or_reported(
     start: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with start() as desktop, sharing(desktop, monkeypatch) as stage:
-        injector = stage.devices.injector
         await stage.check_typing(ASCII + "\n")
         assert stage.counted == {("key", "char"): len(ASCII), ("key", "enter"): 1, ("key", "edit"): 1}
-        await stage.check_typing("Grüße", "Gre")
-        assert injector.lost_keys == (2, NOT_IN_LAYOUT)
-        await stage.check_typing("rm ä*\nls\n", "rm *")  # an incomplete command must not run
-        assert injector.lost_keys.total == 2 + 5
+        await stage.check_typing("Grüße", "Gr", NOT_IN_LAYOUT)
+        await stage.check_typing("rm ä*\nls\n", "rm ", NOT_IN_LAYOUT)  # an incomplete command must not run
 
         await desktop.owner.set_layout("de")
         await stage.check_typing(ASCII + "Grüße, 5 € für crème brûlée à ¡É¿")  # dead keys, AltGr, Shift with AltGr
         await desktop.owner.set_layout("us,ru", 1)
-        await stage.check_typing("Жук 1", " 1")  # without IBus, GNOME does not store which layout is active
-        assert injector.lost_keys == (10, UNKNOWN_LAYOUT)
+        await stage.check_typing(
+            "1 Жук", "1 ", UNKNOWN_LAYOUT
+        )  # without IBus, GNOME does not store which layout is active
         await stage.portal.bus.call(DAEMON, "/", f"{DAEMON}.RequestName", "su", IBUS, 0)
         await stage.check_typing("Жук ёж")  # the keymap has legacy keysyms for these
-        await stage.check_typing("da да", " да")
-        assert injector.lost_keys == (12, NOT_IN_LAYOUT)
+        await stage.check_typing("да da", "да ", NOT_IN_LAYOUT)
         await desktop.owner.copy(b"pasted")
         await stage.send(["k", "v", "c"])  # a shortcut keeps its key in a layout without Latin letters
         await awaited("Ctrl+V", lambda: [key for key in desktop.keys() if key[1:] == (True, "ctrl")])
         assert stage.counted["key", "char+"] == 1
         await desktop.owner.set_layout("us,ru", 0)
-        await stage.check_typing("da да", "da ")
+        await stage.check_typing("da да", "da ", NOT_IN_LAYOUT)
 
         desktop.forget_input()
         await stage.send(["k", "ArrowLeft", "cs"], ["k", "t", "cs"], ["t", "a"])
@@ -164,19 +159,17 @@ async def test_pointer_reaches_every_pixel_of_scaled_monitors(start: Any, monkey
 
 
 @on_desktops(pytest.mark.long)
-async def test_input_stops_with_the_picture_even_within_a_message(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_input_stops_with_the_picture_and_a_drag_is_cancelled(
+    start: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with start() as desktop, sharing(desktop, monkeypatch) as stage:
         portal, injector = stage.portal, stage.devices.injector
 
-        def allowed(_right: str) -> bool:
-            if stage.counted["key", "char"] == 2:
-                trio.from_thread.run_sync(portal.note_pictures, None)
-            return True
-
-        events = ["m", 300, 300], CLICK[0], ["t", "abcde"], ["m", 400, 400], ["w", 1, 0]
-        await trio.to_thread.run_sync(injector.inject, events, allowed)
-        await stage.send(["m", 500, 500], *CLICK, ["t", "f"])
-        assert injector.lost_keys == (4, NO_VIDEO)
+        await stage.send(["m", 300, 300], CLICK[0], ["t", "ab"], ["m", 400, 400])
+        portal.note_pictures(None)
+        assert not (await trio.to_thread.run_sync(injector.observe)).is_visible
+        for action in (["m", 500, 500], ["t", "c"], ["w", 1, 0], CLICK[0]):
+            assert await stage.send(action) == REFUSED
         portal.note_pictures(arrange(portal.streams, ONE))
         await stage.send(["t", "."])
         await awaited("full stop", lambda: desktop.typed().endswith("."))
@@ -192,11 +185,10 @@ async def test_refused_event_is_repeated_and_never_misplaces_a_click(monkeypatch
         await stage.send(["m", 100, 200])
         assert await owner.pointer() == (100, 200)
         await owner.refuse_events(4)
-        await stage.send(["m", 300, 300], *CLICK)
+        assert await stage.send(["m", 300, 300], *CLICK) == REFUSED
         assert await stage.clicks(*CLICK) == [(1, True, 300, 300, 0), (1, False, 300, 300, 0)]
         await owner.refuse_events(2)
-        await stage.check_typing("abc", "bc")
-        assert stage.devices.injector.lost_keys == (1, REFUSED)
+        await stage.check_typing("abc", "", REFUSED)
 
 
 @on_desktops(pytest.mark.long, lambda version: "Clipboard" not in version.lacking)
@@ -212,9 +204,9 @@ async def test_clipboard_works_both_ways_and_never_reads_its_own_offer(
         await awaited("count of copies", lambda: clipboard.copies)
         may_leave = True
 
-        await clipboard.put("mitgebracht: ✓")
+        assert await clipboard.put("mitgebracht: ✓")
         await stage.send(["k", "v", "c"])
-        await clipboard.wait_until_pasted()
+        assert await clipboard.wait_until_pasted()
         await awaited("pasted text", lambda: desktop.typed() == "mitgebracht: ✓")
         await clipboard.offer({PICTURE: picture[::-1]})
         assert await owner.paste(PICTURE) == picture[::-1]
@@ -240,4 +232,13 @@ async def test_clipboard_works_both_ways_and_never_reads_its_own_offer(
 async def test_portal_without_a_clipboard_refuses_its_rights(monkeypatch: pytest.MonkeyPatch) -> None:
     async with fake_gnome(lacking={"Clipboard"}) as desktop, sharing(desktop, monkeypatch) as stage:
         assert stage.devices.refusals == {"paste": NO_CLIPBOARD, "copy": NO_CLIPBOARD}
+        assert not await stage.devices.clipboard.put("refused")
         await stage.check_typing("keys work")
+
+
+@pytest.mark.component
+async def test_paste_that_no_program_fetches_is_reported(monkeypatch):
+    monkeypatch.setattr("node.sharing.clipboards.clipboard.PASTE_WAIT_S", 0.1)
+    async with fake_gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+        assert await stage.devices.clipboard.put("unfetched")
+        assert not await stage.devices.clipboard.wait_until_pasted()

@@ -16,6 +16,7 @@ from node.sharing.host.virtual_desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display, screen_size
+from tests.injecting import play
 from tests.system.test_screen import CapturedStream, capture_during
 from tests.system.waiting import within
 
@@ -77,7 +78,7 @@ async def test_recording_pointer_monitor_and_terminal_follow(tmp_path: Path) -> 
                 await trio.to_thread.run_sync(resize_display, display, width, height)
                 await film.until(lambda size=(width, height): _recorded_size(film) == size)  # type: ignore[misc]
                 assert [monitor[1:5] for monitor in hands.monitors()] == [(0, 0, width, height)]
-                hands.inject([["m", width - 5, height - 7]], lambda _right: True)
+                play(hands, [["m", width - 5, height - 7]])
                 pointer = connection.screen().root.query_pointer()
                 assert (pointer.root_x, pointer.root_y) == (width - 5, height - 7)
                 with within(lambda: f"the terminal is {_terminal_width(display)} pixels wide"):

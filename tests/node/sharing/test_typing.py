@@ -19,9 +19,9 @@ from node.sharing.input.x11_input import X11InputInjector
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind
 from pipeline.child import child
+from tests.injecting import KEYS, Desktop, desktop, play
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
 from tests.node.sharing.test_page import MONITORS
-from tests.node.sharing.test_x11_input import KEYS, Desktop, desktop
 from tests.system.waiting import awaited
 from tests.windowed import BROWSERS, REAL_FOCUS, Window, windowed
 
@@ -57,7 +57,7 @@ class OwnerConnection:
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == SharingMessageKind.INPUT:
                     self.actions += json.loads(content)
-                    self._hands.inject(json.loads(content), lambda _right: True)
+                    play(self._hands, json.loads(content))
                 elif head[0] in {SharingMessageKind.PASTE, SharingMessageKind.ASK}:
                     (self.pasted if head[0] == SharingMessageKind.PASTE else self.asked).append(content.decode())
         return {}

@@ -30,6 +30,7 @@ import trio
 from node.sharing.host.virtual_desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
+from tests.injecting import play
 async def main():
     async with (
         virtual_speaker(),
@@ -38,7 +39,7 @@ async def main():
     ):
         hands = X11InputInjector(display)
         while True:  # the first lines come before the terminal
-            hands.inject([["t", sys.argv[2] + "\\n"]], lambda right: True)
+            play(hands, [["t", sys.argv[2] + "\\n"]])
             await trio.sleep(0.5)
 trio.run(main)
 """

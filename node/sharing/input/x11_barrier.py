@@ -1,0 +1,136 @@
+"""Find out when a click or a shortcut has taken effect on an X display, so that later keys cannot overtake it.
+
+The server routes a key at once, but the focus moves only when the window manager has read the click. A request to
+resize an unmapped window is redirected to the window manager, behind that click, so the new size proves that it has.
+Source: the core protocol (ConfigureWindow, SubstructureRedirect); ICCCM §4.1.5 and §4.1.7.
+"""
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from Xlib import X, Xatom, error
+
+from node.sharing.input.key_readers import (
+    IDLE_SAMPLES,
+    UNKNOWN_S,
+    KeyReaders,
+    is_main_thread_idle,
+    is_same_client,
+    process_of,
+)
+from pipeline.sources.x11.display import open_display
+
+Wait: TypeAlias = Iterator[None]
+"""Yields for as long as it has to wait."""
+
+PROMPT_S: Final = 0.003
+"""A healthy window manager answers within this time, so waiting in place is faster than being polled again."""
+IGNORED_S: Final = 0.1
+"""A window manager that is idle after this time has read the request and ignored it, as some do in a menu."""
+WIDTHS: Final = 1000
+
+
+class XBarrier:
+    """The reactions to a guest's input that are still outstanding. No method waits for a halted program."""
+
+    def __init__(self, display: str) -> None:
+        """Connect to the display. Raises NoDisplayError."""
+        self._display = open_display(display)
+        self._root = self._display.screen().root
+        self._probe = self._root.create_window(0, 0, 1, 1, 0, 0, X.InputOnly)
+        self._width = 1
+        self._readers = KeyReaders(self._display, waits_for_running=False)
+        self._waits = deque[Wait]()
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._display.close()
+
+    def is_passed(self) -> bool:
+        """Return whether all input so far has taken effect."""
+        while self._waits:
+            for _ in self._waits[0]:
+                return False
+            self._waits.popleft()
+        return True
+
+    def clear(self) -> None:
+        """Stop waiting."""
+        self._waits.clear()
+        self._readers.forget()
+
+    def window_under_pointer(self) -> int:
+        """Return the innermost window that contains the pointer, or 0 for the background."""
+        window = self._root
+        with suppress(error.XError):
+            while child := window.query_pointer().child:
+                window = child
+        return 0 if window == self._root else int(window.id)
+
+    def after_focus_change(self) -> None:
+        """Note input on which only the window manager may act, such as the pointer entering another window."""
+        if len(self._waits) <= 1:  # any other has not begun yet, and so covers this
+            self._waits.append(self._wait_for_manager())
+
+    def after_button(self, window: int) -> None:
+        """Note a press or a release in a window."""
+        self._waits.append(self._wait_for_click(window))
+
+    def after_shortcut(self, release: Callable[[], None]) -> None:
+        """Note a shortcut. `release` is called to release its modifiers once the window manager has read it."""
+        self._waits.append(self._wait_for_shortcut(release))
+
+    def after_clipboard_key(self, *, is_paste: bool) -> None:
+        """Note that the last shortcut may make the focused program copy or paste."""
+        self._waits.append(self._wait_for_clipboard(is_paste=is_paste))
+
+    def _wait_for_click(self, window: int) -> Wait:
+        yield from self._wait_for_manager()
+        yield from self._wait_for_manager()  # its grab held back the pointer's later events until now
+        # A panel moves the focus itself, as does a Java program. The focused program reads its own input in order.
+        receivers = self._readers.focus(), self._manager_window()
+        if window and not any(is_same_client(self._display, window, receiver) for receiver in receivers):
+            yield from self._wait_for_program(window)
+            yield from self._wait_for_manager()
+
+    def _wait_for_shortcut(self, release: Callable[[], None]) -> Wait:
+        yield from self._wait_for_manager()
+        release()
+        yield from self._wait_for_manager()
+
+    def _wait_for_clipboard(self, *, is_paste: bool) -> Wait:
+        focus = self._readers.focus()
+        yield from self._wait_for_program(focus)
+        if is_paste and (owner := self._display.get_selection_owner(self._display.get_atom("CLIPBOARD"))):
+            for window in (owner.id, focus, owner.id):  # a program asks for the types, and then for the content
+                yield from self._wait_for_program(window)
+        yield from self._wait_for_manager()
+
+    def _wait_for_program(self, window: int) -> Wait:
+        self._readers.watch(window)
+        while not self._readers.caught_up():
+            yield
+
+    def _wait_for_manager(self) -> Wait:
+        self._width = self._width % WIDTHS + 1
+        self._probe.configure(width=self._width)
+        since = time.monotonic()
+        idle_samples = 0
+        while self._probe.get_geometry().width != self._width and idle_samples < IDLE_SAMPLES:
+            waited = time.monotonic() - since
+            if waited < PROMPT_S:
+                time.sleep(PROMPT_S / 20)
+                continue
+            if waited > IGNORED_S:
+                is_idle = is_main_thread_idle(process_of(self._display, self._manager_window()))
+                if is_idle is None and waited > UNKNOWN_S:
+                    return
+                idle_samples = idle_samples + 1 if is_idle else 0
+            yield
+
+    def _manager_window(self) -> int:
+        check = self._root.get_property(self._display.get_atom("_NET_SUPPORTING_WM_CHECK"), Xatom.WINDOW, 0, 1)
+        return int(check.value[0]) if check and len(check.value) else 0

@@ -1,0 +1,230 @@
+"""Keys overtake neither a click, Alt+Tab nor a paste, with a real X server, Openbox and xterm, each halted in turn."""
+
+import socket
+import struct
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+
+import pytest
+import trio
+from Xlib import X
+
+from node.sharing.clipboards import clipboard, x11_clipboard
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.input import injector
+from node.sharing.input.events import parse_actions
+from node.sharing.input.key_readers import process_of
+from node.sharing.input.x11_input import X11InputInjector
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
+from tests.injecting import CLICK, desktop, during_halt, send, stopped
+from tests.keyboards import ALT, Keyboard, names_of
+from tests.system.waiting import awaited
+from tests.system.windows import window_manager
+from tests.windowed import xdotool
+
+pytestmark = pytest.mark.component
+
+LEFT, RIGHT = ["m", 100, 100], ["m", 420, 100]
+ALT_TAB, PASTE = ["k", "Tab", "a"], ["k", "Insert", "s"]
+PASTES_CLIPBOARD = "*VT100.translations: #override Shift<Key>Insert: insert-selection(CLIPBOARD)"
+
+
+class Terminals:
+    """Two terminals side by side, which save the lines that they receive."""
+
+    def __init__(self, display, folder):
+        self.display, self.folder = display, folder
+        self.injector, self.clipboard = X11InputInjector(display), X11Clipboard(display)
+        self.keyboard = Keyboard(display)
+        self.processes = {}
+        connection = self.keyboard.connection
+        check = connection.screen().root.get_full_property(connection.get_atom("_NET_SUPPORTING_WM_CHECK"), 0)
+        self.manager = process_of(connection, check.value[0])
+
+    def close(self):
+        for part in (self.injector, self.clipboard, self.keyboard.connection):
+            part.close()
+
+    async def send(self, *actions):
+        await send(self.injector, *actions)
+
+    def apply(self, *actions):
+        for event in parse_actions(actions):
+            assert self.injector.apply(event)
+
+    async def paste_lines(self, *lines):
+        for line in lines:
+            await self.clipboard.put(line)
+            self.apply(PASTE)
+            assert await self.clipboard.wait_until_pasted()
+            await self.send(["t", "\n"])
+
+    async def expect(self, left, right):
+        def read():
+            return [(self.folder / name).read_text() for name in ("left", "right")]
+
+        await awaited("lines", lambda: "".join(read()).count("\n") >= (left + right).count("\n"))
+        assert read() == [left, right]
+
+
+@asynccontextmanager
+async def terminals(folder):
+    async with virtual_display(640, 360) as display, window_manager(display), AsyncExitStack() as stack:
+        stage = stack.enter_context(closing(Terminals(display, folder)))
+        for name, x in (("right", 320), ("left", 0)):
+            options = ["-display", display, "-T", name, "-geometry", f"40x15+{x}+0", "-xrm", PASTES_CLIPBOARD]
+            command = ["xterm", *options, "-e", "sh", "-c", 'cat > "$0"', str(folder / name)]
+            stage.processes[name] = (await stack.enter_async_context(child(command))).pid
+            await awaited("terminal", (folder / name).exists)
+            await xdotool(display, "search", "--sync", "--onlyvisible", "--name", name, "windowactivate", "--sync")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stage.clipboard.watch, lambda: False, print)
+            yield stage
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("switch", [CLICK, [ALT_TAB]], ids=["click", "alt-tab"])
+async def test_keys_follow_a_switch_of_windows(switch, tmp_path):
+    async with terminals(tmp_path) as stage:
+        for _ in range(5):
+            await stage.send(RIGHT, *switch, ["t", "r\n"], LEFT, *switch, ["t", "l\n"])
+        await stage.send(RIGHT)
+        async with during_halt(stage.manager, stage.send, *switch, ["t", "secret\n"], seconds=1.5) as is_waiting:
+            assert is_waiting()
+        await stage.expect("l\n" * 5, "r\n" * 5 + "secret\n")
+        assert stage.keyboard.down() == []
+
+
+async def test_halted_window_manager_delays_no_plain_key_and_leaves_no_key_down(tmp_path):
+    async with terminals(tmp_path) as stage:
+        with stopped(stage.manager):
+            await stage.send(["t", "Plain\n"])
+            await stage.expect("Plain\n", "")
+            stage.apply(ALT_TAB)
+            assert (stage.injector.observe().is_settled, stage.keyboard.down()) == (False, [ALT])
+            stage.injector.cancel()
+            assert (stage.injector.observe().is_settled, stage.keyboard.down()) == (True, [])
+
+
+async def test_guest_can_click_into_and_out_of_a_halted_program(tmp_path):
+    async with terminals(tmp_path) as stage:
+        with stopped(stage.processes["right"]):
+            await stage.send(RIGHT, *CLICK, ["t", "r\n"], LEFT, *CLICK, ["t", "l\n"])
+        await stage.expect("l\n", "r\n")
+
+
+async def test_two_pastes_reach_a_halted_program_in_order(tmp_path, monkeypatch):
+    monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
+    async with terminals(tmp_path) as stage:
+        async with during_halt(stage.processes["left"], stage.paste_lines, "user", "password", seconds=2.5):
+            manager = ["xclip", "-display", stage.display, "-selection", "clipboard", "-o"]
+            assert (await trio.run_process(manager, capture_stdout=True)).stdout == b"user"
+        await stage.expect("user\npassword\n", "")
+
+
+async def test_paste_that_times_out_is_reported_and_never_arrives_later(tmp_path, monkeypatch):
+    async with terminals(tmp_path) as stage:
+        with stopped(stage.processes["left"]):
+            monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 0.3)
+            await stage.clipboard.put("user")
+            stage.apply(PASTE)
+            manager = ["xclip", "-display", stage.display, "-selection", "clipboard", "-o"]
+            await trio.run_process(manager, capture_stdout=True)  # its fetch is not the paste
+            assert not await stage.clipboard.wait_until_pasted()
+            await stage.clipboard.put("password")
+        monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
+        await stage.send(["t", "\n"])
+        await stage.paste_lines("again")
+        await stage.expect("\nagain\n", "")
+
+
+async def test_shortcut_that_does_not_paste_is_no_loss(tmp_path, monkeypatch):
+    monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
+    monkeypatch.setattr(x11_clipboard, "IGNORED_S", 0.1)
+    async with terminals(tmp_path) as stage:
+        await stage.clipboard.put("unwanted")
+        stage.apply(["k", "v", "c"])
+        assert await stage.clipboard.wait_until_pasted()
+
+
+async def test_keys_wait_for_the_halted_program_whose_copy_is_pasted(tmp_path):
+    (source := tmp_path / "source").write_text("copied")
+    async with terminals(tmp_path) as stage:
+        async with child(
+            ["xclip", "-display", stage.display, "-selection", "clipboard", "-quiet", str(source)]
+        ) as owner:
+            await awaited("copy", lambda: stage.clipboard.copies)
+            async with during_halt(owner.pid, stage.send, PASTE, ["t", "\n"]) as is_waiting:
+                assert is_waiting()
+            await stage.expect("copied\n", "")
+
+
+async def test_cancelled_drag_returns_the_window_and_types_nothing(tmp_path):
+    async with terminals(tmp_path) as stage:
+
+        async def geometry():
+            return await xdotool(stage.display, "search", "--name", "left", "getwindowgeometry")
+
+        before = await geometry()
+        await stage.send(["m", 100, 10], CLICK[0], ["m", 120, 50], ["m", 150, 120], ["k", "F9", ""])
+        assert await geometry() != before
+        stage.injector.cancel()
+        await stage.send(LEFT, *CLICK, ["t", "l\n"])
+        assert await geometry() == before
+        await stage.expect("l\n", "")
+
+
+async def test_cancelled_press_does_not_activate_a_button(tmp_path):
+    async with terminals(tmp_path) as stage:
+        dialog = [
+            "xmessage",
+            "-display",
+            stage.display,
+            "-geometry",
+            "200x60+0+260",
+            "-buttons",
+            "delete:1,cancel:2",
+            "?",
+        ]
+        async with child(dialog) as process:
+            window = await xdotool(stage.display, "search", "--sync", "--onlyvisible", "--name", "xmessage")
+            connection = stage.keyboard.connection
+            corner = connection.screen().root.translate_coords(int(window), 0, 60)
+            delete, cancel = (["m", corner.x + x, corner.y - 12] for x in (25, 80))
+            for way in ([], [RIGHT]):
+                await stage.send(delete, CLICK[0], *way)
+                stage.injector.cancel()
+            await stage.send(cancel, *CLICK)
+            assert await awaited("answer", process.poll) == 2
+
+
+async def test_only_drag_and_drop_is_cancelled_with_escape(tmp_path):
+    async with desktop(tmp_path) as owner:
+        connection = owner.keyboard.connection
+        root = connection.screen().root
+        for is_drag_and_drop in (False, True, False):
+            await owner.play(["m", 100, 50], CLICK[0], ["m", 300, 60])
+            if is_drag_and_drop:
+                source = root.create_window(0, 0, 1, 1, 0, X.CopyFromParent)
+                source.set_selection_owner(connection.get_atom("XdndSelection"), X.CurrentTime)
+                connection.sync()
+            owner.hands.cancel()
+            pointer = root.query_pointer()
+            assert (pointer.root_x, pointer.root_y, pointer.mask) == (100, 50, 0)
+            assert names_of(await owner.received()) == ["1", *["Escape"] * is_drag_and_drop]
+
+
+async def test_key_is_not_written_after_the_server_has_stalled(tmp_path, monkeypatch):
+    async with desktop(tmp_path) as owner:
+        credentials = owner.keyboard.connection.display.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+        (enter,), results = parse_actions([["t", "\n"]]), []
+
+        async def press_enter():
+            results.append(await trio.to_thread.run_sync(owner.hands.apply, enter))
+
+        with monkeypatch.context() as patch:
+            patch.setattr(injector, "STALL_S", 0.1)
+            async with during_halt(struct.unpack("3i", credentials)[0], press_enter, seconds=0):
+                await awaited("start of the key", lambda: owner.hands._deadline)
+                await trio.sleep(0.2)
+        assert (results, await owner.received()) == ([False], [])
