@@ -134,8 +134,8 @@ def main() -> int:
         nargs="+",
         default=(),
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
-        "link: only share, access or distant (100 minutes)",
+        help="session: measure only these of lucid, 0.4.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
+        "link: only share, access, cost (12 minutes) or distant (100 minutes)",
     )
     parser.add_argument(
         "--rtt",
@@ -165,6 +165,9 @@ def main() -> int:
         help="link: the distant network's maps (default: 1 2 3)",
     )
     parser.add_argument("--sessions", type=_count, metavar="N", help="link: sessions on each map (default: 7)")
+    parser.add_argument(
+        "--short", action="store_true", help="link: on the distant network, compare only with 0.4.0, without stalls"
+    )
     parser.add_argument(
         "--jitter",
         action="store_true",
@@ -208,6 +211,7 @@ def main() -> int:
                     "mbit": options.mbit,
                     "layouts": options.layouts,
                     "sessions": options.sessions,
+                    "is_short": options.short,
                     "as_json": options.json,
                 },
                 "club": {"minutes": options.minutes},

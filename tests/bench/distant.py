@@ -2,7 +2,7 @@
 
 In each round, every product starts a new session on a still desktop of its own, and so do several echoes. After two
 minutes all guests type: first without stalls, and then with them. At the end, this version's circuit in use is frozen
-at a relay that a spare does not share, and then closed.
+at a relay that a spare does not share, and then closed. A short run ends before the stalls, and compares with 0.4.0.
 """
 
 import secrets
@@ -110,7 +110,7 @@ class _Layout:
     products: dict[str, Sessions]
     results: dict[str, DistantResult]
 
-    async def round(self, number: int) -> None:
+    async def round(self, number: int, *, is_short: bool) -> None:
         """Measure one new session of every product."""
         for line in self.tors.guest_lines:
             line.limit(plan.MBITS[number % len(plan.MBITS)])
@@ -121,6 +121,8 @@ class _Layout:
                 self.results[name].first_picture.append(sessions[name].first_picture_s)
                 if name == THIS_IN_BROWSER:  # this version's sessions come first
                     settled = trio.current_time() + plan.SETTLING_S
+            if is_short:
+                settled = trio.current_time() + plan.SHORT_SETTLING_S
             await run_concurrently(*[self._time_echo] * ECHOES)
             await trio.sleep_until(settled)
             for name, session in sessions.items():
@@ -128,6 +130,8 @@ class _Layout:
             await trio.sleep(2)
             for name, keys in (await self._type(typists, plan.CALM_KEYS, number)).items():
                 self.results[name].calm += [key.took for key in keys]
+            if is_short:
+                return
             await self._type_with_stalls(number, sessions, typists)
             for name in (THIS_BY_CONNECT, THIS_IN_BROWSER):
                 await self._freeze(name, sessions, typists[name])
@@ -199,9 +203,12 @@ class _Layout:
             self.results[name].closed.append((await typist.type(1, Random(0)))[0].took)
 
 
-async def measure_distant(folder: Path, layouts: Sequence[int], sessions: int) -> dict[str, DistantResult]:
+async def measure_distant(
+    folder: Path, layouts: Sequence[int], sessions: int, *, is_short: bool = False
+) -> dict[str, DistantResult]:
     """Run that many sessions of every product on each layout."""
-    release, results = check_out_program("c0da4dcd", folder / "release"), defaultdict(DistantResult)
+    version, commit = ("0.4.0", "38064ca7") if is_short else ("0.3.0", "c0da4dcd")
+    release, results = check_out_program(commit, folder / "release"), defaultdict(DistantResult)
     for seed in layouts:
         own = folder / f"d{seed}"
         async with AsyncExitStack() as stack:
@@ -213,13 +220,14 @@ async def measure_distant(folder: Path, layouts: Sequence[int], sessions: int) -
             products = {
                 THIS_BY_CONNECT: await lucid(stack, own / "a", tors, THIS, in_browser=False),
                 THIS_IN_BROWSER: await lucid(stack, own / "b", tors, THIS, in_browser=True),
-                "0.3.0, connect": await lucid(stack, own / "c", tors, release, in_browser=False),
-                "0.3.0, browser": await lucid(stack, own / "d", tors, release, in_browser=True),
-                "noVNC": await novnc(stack, own / "n", tors),
+                f"{version}, connect": await lucid(stack, own / "c", tors, release, in_browser=False),
+                f"{version}, browser": await lucid(stack, own / "d", tors, release, in_browser=True),
             }
+            if not is_short:
+                products["noVNC"] = await novnc(stack, own / "n", tors)
             layout = _Layout(seed, network, tors, tuple(controls), await tor.serve(service), products, results)
             for number in range(sessions):
-                await layout.round(number)
+                await layout.round(number, is_short=is_short)
                 latest = {name: round(1000 * statistics.median(_latest(name, results[name]))) for name in results}
                 print(f"  layout {seed}, session {number + 1}, median ms: {latest}", file=sys.stderr, flush=True)
     return results

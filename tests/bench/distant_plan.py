@@ -18,6 +18,8 @@ SESSIONS: Final = 7
 MBITS: Final = (4, 1)
 """The rates of each guest's link, which alternate between sessions."""
 SETTLING_S: Final = 120.0
+SHORT_SETTLING_S: Final = 60.0
+"""The same for `--short`, counted from the last product's first picture."""
 CALM_KEYS: Final = 20
 STALLED_KEYS: Final = 60
 """The keys that are typed without stalls, and then with them, about one per second."""

@@ -4,7 +4,8 @@
 
 Each `share` starts in a new data directory, so its time includes creating the keys and starting tor. The desktop
 scrolls throughout. tests/bench/unattended.py measures unattended access with the same browser and link, and
-tests/bench/distant.py whole sessions on a network with distances and stalls.
+tests/bench/distant.py whole sessions on a network with distances and stalls. tests/bench/circuit_cost.py counts
+their circuits.
 """
 
 import json
@@ -31,7 +32,8 @@ from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
 from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import TorBrowser, tor_browser
-from tests.bench.distant import measure_distant, print_distant
+from tests.bench.circuit_cost import CostRow, measure_cost, print_cost
+from tests.bench.distant import DistantResult, measure_distant, print_distant
 from tests.bench.distant_guests import THIS, sharing
 from tests.bench.distant_plan import LAYOUTS, SESSIONS
 from tests.bench.line import LOOPBACK_MBIT, Handler, Line, listening_at
@@ -44,7 +46,7 @@ from tests.released.archives import check_out_program
 from tests.system.waiting import awaited
 
 RTTS: Final = (0, 300)
-PARTS: Final = ("share", "access", "distant")
+PARTS: Final = ("share", "access", "cost", "distant")
 PINGS: Final = 7
 ONE_CIRCUIT: Final = "Lucid, one circuit"
 Programs = dict[str, Sequence[str]]
@@ -209,29 +211,44 @@ def main(
     mbit: float | None = None,
     layouts: Sequence[int] = (),
     sessions: int | None = None,
+    is_short: bool = False,
     as_json: bool = False,
 ) -> None:
     """Measure and print the chosen parts. `rounds` applies to unattended access."""
     parts = only or PARTS
     if unknown := sorted({*parts} - {*PARTS}):
         sys.exit(f"there is no part {unknown[0]}: choose from {', '.join(PARTS)}")
-    if {"share", "distant"} & {*parts} and (missing := NOVNC.missing_programs):
+    needs_novnc = "share" in parts or ("distant" in parts and not is_short)
+    if needs_novnc and (missing := NOVNC.missing_programs):
         sys.exit(f"{' and '.join(missing)} not installed: run ./lucid bench link")
-    rows, access_rows, distant = [], [], {}
+    rows, access_rows, cost_rows, distant = [], [], [], {}
     with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as folder:
         share_x_cookie(Path(folder))
-        if nearby := [part for part in parts if part != "distant"]:
+        if nearby := [part for part in parts if part in {"share", "access"}]:
             rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, nearby, rounds)
+        if "cost" in parts:
+            programs = {"Lucid": THIS, "0.4.0": check_out_program("38064ca7", Path(folder, "0.4.0"))}
+            cost_rows = trio.run(measure_cost, Path(folder), (layouts or LAYOUTS)[0], programs)
         if "distant" in parts:
-            distant = trio.run(measure_distant, Path(folder), layouts or LAYOUTS, sessions or SESSIONS)
+            distant = trio.run(
+                partial(measure_distant, is_short=is_short), Path(folder), layouts or LAYOUTS, sessions or SESSIONS
+            )
     if as_json:
         samples = [{"product": name, **asdict(result)} for name, result in distant.items()]
-        print(json.dumps([*map(asdict, rows), *map(asdict, access_rows), *samples]))
+        print(json.dumps([*map(asdict, (*rows, *access_rows, *cost_rows)), *samples]))
         return
+    _print(rows, access_rows, cost_rows, distant)
+
+
+def _print(
+    rows: list[Row], access_rows: list[AccessRow], cost_rows: list[CostRow], distant: dict[str, DistantResult]
+) -> None:
     if rows:
         header = ["", "link", "round trip ms", "reachable s", "first picture s", "key: scrolling", "× round trip"]
         table([header, *map(_cells, rows)])
     if access_rows:
         print_access(access_rows)
+    if cost_rows:
+        print_cost(cost_rows)
     if distant:
         print_distant(distant)

@@ -146,4 +146,4 @@ async def _shared_by_release(unpack: Callable[[Path], list[str]], folder: Path, 
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
 RELEASE = Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, unpack_program))
-LATEST_RELEASE = Remote("0.3.0", LUCID.programs, partial(_shared_by_release, partial(check_out_program, "c0da4dcd")))
+LATEST_RELEASE = Remote("0.4.0", LUCID.programs, partial(_shared_by_release, partial(check_out_program, "38064ca7")))
