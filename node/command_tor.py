@@ -39,6 +39,11 @@ class CommandTor:
         self._exit: Endpoint = exit_socks_endpoint(home, config)
         self._failure = ""
 
+    @property
+    def started(self) -> Tor | None:
+        """The tor, if anything has needed it yet."""
+        return self._tor
+
     async def start(self) -> Tor:
         """Return a tor that can host onion services. It may still be connecting. Raises UnavailableError."""
         async with self._starting:

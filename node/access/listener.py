@@ -33,7 +33,7 @@ from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.nursery import bare_nursery
 from node.net.serving import BACKLOG
-from node.sharing.calls import LINK
+from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
 from node.wallet.passphrases import vault_bytes
@@ -212,4 +212,5 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
     control.register(APPLY, apply)
     control.register(PROBE, probe)
     control.register(LINK, lambda request: LinkApi(publication.tor).publish(request))
+    control.register(RENEW, lambda request: LinkApi(publication.tor).renew(request))
     return control

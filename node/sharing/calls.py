@@ -153,6 +153,7 @@ class LinkArguments(TypedDict):
 
     seed: Annotated[Hex, "The 32-byte seed of the onion key."]
     port: Annotated[int, "The gateway's port on 127.0.0.1."]
+    temporary: NotRequired[Annotated[bool, "Whether it serves a further circuit, and waits for the circuit budget."]]
 
 
 LINK: Final = DaemonCall(
@@ -162,6 +163,15 @@ LINK: Final = DaemonCall(
     "Host a link's onion service until the caller closes the socket.",
     file="a connected socket",
 )
+
+
+class RenewArguments(TypedDict):
+    """The arguments of `renew`, the call that lets a browser reach an onion service on a new circuit."""
+
+    onion: Annotated[str, "The address of a service that `link` hosts."]
+
+
+RENEW: Final = DaemonCall("renew", RenewArguments, NoFields, "Close the circuits to a temporary onion service.")
 
 
 class VisitArguments(TypedDict):

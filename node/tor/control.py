@@ -188,6 +188,13 @@ class TorControl:
         """Close the circuit with this ID."""
         await self.command(f"CLOSECIRCUIT {circuit}")
 
+    async def close_rendezvous(self, onion: Onion) -> None:
+        """Close the circuits on which clients have reached one of this tor's onion services."""
+        for words in map(str.split, (await self.info("circuit-status")).splitlines()):
+            if {"PURPOSE=HS_SERVICE_REND", f"REND_QUERY={onion}"} <= {*words}:
+                with suppress(TorCommandError):  # it has closed in the meantime
+                    await self.close_circuit(words[0])
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Give tor the 32-byte X25519 client authorisation secret for an onion service. It lasts until tor exits."""
         await self.command(f"ONION_CLIENT_AUTH_ADD {onion} x25519:{base64.b64encode(secret).decode()}")

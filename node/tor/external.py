@@ -67,6 +67,9 @@ class ExternalTor:
             self._served = False
             self._status.set(replace(self._status.now, onions=()))
 
+    async def close_circuits(self, onion: Onion) -> None:
+        """Do nothing, because that takes a control connection."""
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Raise NoControlPortError: the secret must be placed in that tor's ClientOnionAuthDir."""
         if len(secret) != 32:

@@ -98,6 +98,8 @@ class OnionService:
     """Client authorisation keys (`onion.reader_key`). If empty, anyone who knows the address can connect."""
     streams_max: int = 64
     """The maximum number of streams per circuit. A peer needs one connection and has its own circuit."""
+    is_temporary: bool = False
+    """Whether its users can do without it. It then waits for the circuit budget, and does not affect the status."""
 
 
 class Tor(Protocol):
@@ -122,6 +124,9 @@ class Tor(Protocol):
 
     async def withdraw(self, onion: Onion) -> None:
         """Stop accepting connections on an onion service, if we host it. Open streams are unaffected."""
+
+    async def close_circuits(self, onion: Onion) -> None:
+        """Close the clients' circuits to a temporary service of ours, so that their next dial builds a new one."""
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte X25519 client authorisation secret for an onion service, replacing any previous one."""
@@ -182,6 +187,7 @@ class TorLimits:
     settle_s: float = 10.0  # how long to wait for further uploads after the first
     publish_s: float = 120.0  # timeout before publishing again
     publications: int = 10  # concurrent publications; about twenty stall tor
+    circuits_per_s: float = 2.0  # the rate at which a guard accepts new circuits
     stalled_s: float = 30.0  # bootstrapping without progress, after which the user gets advice
     retry_first_s: float = 0.1
     retry_last_s: float = 5.0

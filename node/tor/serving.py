@@ -17,6 +17,7 @@ announces all uploads of a descriptor before the first completes, so we wait for
 
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from typing import Final
 
 import trio
@@ -24,6 +25,7 @@ import trio
 from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
+from node.tor.budget import CircuitBudget
 from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl, TorUnresponsiveError
 from node.tor.interface import OnionService, TorLimits
 from node.tor.onion import Onion, onion_of, reader_key
@@ -131,6 +133,7 @@ class HostedOnions:
         self._find = find
         self._judge = judge
         self._publishing = trio.CapacityLimiter(limits.publications)
+        self._budget = CircuitBudget(limits.circuits_per_s)
         self._served: dict[Onion, HostedOnion] = {}
         self._doubt = trio.Event()
 
@@ -141,8 +144,12 @@ class HostedOnions:
 
     @property
     def has_unpublished(self) -> bool:
-        """Whether any service is still waiting to be published."""
-        return len(self.published) < len(self._served)
+        """Whether any service, other than a temporary one, is still waiting to be published."""
+        return not all(served.published.is_set() or served.service.is_temporary for served in self._served.values())
+
+    def is_temporary(self, onion: Onion) -> bool:
+        """Return whether this is one of our temporary services."""
+        return onion in self._served and self._served[onion].service.is_temporary
 
     def add(self, service: OnionService) -> HostedOnion:
         """Add a service. Any existing service with the same seed must be removed first."""
@@ -177,6 +184,7 @@ class HostedOnions:
 
     def publish_all(self, control: TorControl, nursery: trio.Nursery) -> None:
         """Publish all services on a new control connection and start probing them."""
+        nursery.start_soon(self._budget.count, control)
         for served in self._served.values():
             nursery.start_soon(self.keep_published, control, served)
         nursery.start_soon(self._probe_all, control)
@@ -191,13 +199,15 @@ class HostedOnions:
         with served.over:
             while True:
                 served.again = trio.Event()
+                turn = self._budget.publication() if served.service.is_temporary else nullcontext()
                 try:
-                    async with self._publishing:
+                    async with turn, self._publishing:
                         await publish(
                             control, served.service, self._limits, reader=await self._add_probe_key(control, served)
                         )
                 except (NotPublishedError, TorCommandError) as error:
-                    self._judge(f"publish {onion}", str(error))
+                    if not served.service.is_temporary:
+                        self._judge(f"publish {onion}", str(error))
                     await trio.sleep(pause)
                     pause = doubled(pause, self._limits.retry_last_s)
                     continue
@@ -228,7 +238,7 @@ class HostedOnions:
                 continue  # the heartbeat reports this; a dial would add nothing
             failures = {onion: failed for onion, failed in failures.items() if onion in self._served}
             for onion, served in list(self._served.items()):
-                if not served.published.is_set() or served.again.is_set():
+                if not served.published.is_set() or served.again.is_set() or served.service.is_temporary:
                     continue
                 failed = failures[onion] = await self._probe(onion, served, failures.get(onion, 0))
                 if failed == limits.probes_failed:

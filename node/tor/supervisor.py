@@ -124,6 +124,12 @@ class SupervisedTor:
             with suppress(TorCommandError, TorClosedError, TorUnresponsiveError):
                 await self._session[0].del_onion(onion)
 
+    async def close_circuits(self, onion: Onion) -> None:
+        """Close the clients' circuits to a temporary service of ours, so that their next dial builds a new one."""
+        if self._session is not None and self._ours.is_temporary(onion):
+            with suppress(*LOST):
+                await self._session[0].close_rendezvous(onion)
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte client authorisation secret for an onion service, replacing any previous one."""
         if len(secret) != 32:

@@ -30,25 +30,20 @@ pytestmark = pytest.mark.system
 
 
 async def test_browser_survives_a_frozen_circuit_within_one_connection(tmp_path):
-    published, asked = set(), []
+    asked = []
 
     async def publish(announce):
-        asked.append(token := object())
-        published.add(token)
-        try:
-            assert len(published) <= 4
-            announce("example.com" if len(asked) == 8 else f"127.0.0.1:{link.port}")
-            await trio.sleep_forever()
-        finally:
-            published.remove(token)
+        asked.append(announce)
+        announce(f"localhost:{link.port}" if len(asked) == 3 else f"127.0.0.1:{link.port}")  # the page refuses a name
+        await trio.sleep_forever()
 
     async with visiting(tmp_path, STANDARD, publish=publish) as guest:
         window, stage = guest.window, guest.stage
         async with slow_link(Random(1), partial(trio.open_tcp_stream, "127.0.0.1", stage.port), (0.05, 0.1)) as link:
             await window.page.show(stage.link().text())
             await guest.agree()
-            await awaited("request for the last address", lambda: len(asked) == 8 and len(published) == 1)
-            await window.until(f"lucid.circuits.every(url => url.includes(':{link.port}/'))")
+            await awaited("request for the last address", lambda: len(asked) >= 3)
+            await window.until(f"lucid.circuits.every(url => url.includes('127.0.0.1:{link.port}/'))")
             (await awaited("spare", lambda: link.desktop_circuits()[1:] and link.desktop_circuits()))[
                 0
             ].is_frozen = True

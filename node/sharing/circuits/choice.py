@@ -29,11 +29,13 @@ SHARED_STALL_MS: Final = 2_000
 SAMPLES_MIN: Final = 4
 SAMPLES_KEPT: Final = 25
 """A circuit's round trip is the shortest of its recent ones, which leaves out the queues of the moment."""
-GAIN_MS: Final = 10
+GAIN_MS: Final = 20
+"""The least difference between round trips that counts. Tor Browser's clock ticks every 16.7 ms."""
 CANDIDATES: Final = 8
-OPEN_MAX: Final = 4
 KEPT: Final = 3
 """The chosen circuit and two spares. One spare would too often share a guard with it."""
+OPEN_MAX: Final = KEPT + 1
+"""With the first circuit. A browser needs a temporary address for each of the others."""
 REPLACE_MS: Final = 60_000
 REPLACE_LAST_SPARE_MS: Final = 10_000
 """The pauses between dials after the candidates. They double with each failure in a row, up to DOUBLINGS times."""
@@ -113,6 +115,8 @@ class CircuitChoice(Generic[Key]):
         if not self._records:
             return CircuitStep(pings=False, dials=False, closes=[])
         self._reconsider(now)
+        if self._is_search_futile():
+            self._dials = CANDIDATES
         closes = self._losers(now)
         for circuit in closes:
             self.on_closed(now, circuit)
@@ -136,6 +140,11 @@ class CircuitChoice(Generic[Key]):
 
     def _is_first_unwanted(self) -> bool:
         return self._first in self._records and len({*self._measured()} - {self._first}) >= 2
+
+    def _is_search_futile(self) -> bool:
+        """Return whether dials keep failing, or the best candidates are so alike that a better one is unlikely."""
+        best = [self._round_trip(circuit) for circuit in self._measured() if circuit != self._first]
+        return self._failures >= KEPT or (len(best) >= KEPT and best[KEPT - 1] - best[0] <= GAIN_MS)
 
     def _choose(self, now: int, circuit: Key) -> None:
         if former := self._records.get(self.chosen):
@@ -180,6 +189,6 @@ class CircuitChoice(Generic[Key]):
     def _may_dial(self, now: int) -> bool:
         count = len(self._records) + self._dialling
         if self._dials < CANDIDATES:
-            return count < OPEN_MAX
+            return count < (OPEN_MAX if self._first in self._records else KEPT)
         pause = doubled(REPLACE_MS if count > 1 else REPLACE_LAST_SPARE_MS, inf, min(self._failures, DOUBLINGS))
         return count < KEPT and now - self._dialled_at >= pause

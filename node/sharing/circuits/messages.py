@@ -33,7 +33,10 @@ class CircuitMessageType(IntEnum):
     PONG = ord("q")
     """Owner: the bytes received, and the time from the PING."""
     ADDRESS = ord("a")
-    """Guest: a number for a temporary onion address. Owner: that number and the host name, unless it is refused."""
+    """Guest: a number for a temporary onion address. Owner: that number and the host name, unless it is refused.
+
+    Repeating a number asks the owner to close that address's circuits first.
+    """
     WITHDRAW = ord("w")
     """Guest: the number of an address that it no longer needs."""
 

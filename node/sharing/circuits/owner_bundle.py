@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
@@ -15,6 +16,16 @@ from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError
 
 CIRCUITS_MAX: Final = OPEN_MAX + 1
 """One more than a guest uses, because a frozen circuit does not deliver its own end."""
+
+
+@dataclass(slots=True)
+class _Publication:
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    is_asked_again: trio.Event = field(default_factory=trio.Event)
+
+    async def wait_for_request(self) -> None:
+        self.is_asked_again = trio.Event()
+        await self.is_asked_again.wait()
 
 
 class OwnerBundle(CircuitBundle):
@@ -38,7 +49,7 @@ class OwnerBundle(CircuitBundle):
         self.is_admitted = is_admitted
         self._addresses = addresses
         self._chosen, self._choice = first, 0
-        self._published = dict[int, trio.CancelScope]()
+        self._published = dict[int, _Publication]()
 
     async def join(self, circuit: Circuit) -> None:
         """Use an additional circuit until it ends."""
@@ -68,21 +79,23 @@ class OwnerBundle(CircuitBundle):
                 circuit.pinged_at = time
                 circuit.note(CircuitMessage(CircuitMessageType.PONG, (self._received, time)))
             case CircuitMessageType.ADDRESS, (number,):
-                if number not in self._published and len(self._published) < OPEN_MAX and self.is_admitted():
-                    self._published[number] = trio.CancelScope()
+                if number in self._published:
+                    self._published[number].is_asked_again.set()
+                elif len(self._published) < OPEN_MAX and self.is_admitted():
+                    self._published[number] = _Publication()
                     self._nursery.start_soon(self._publish, number, self._published[number])
             case CircuitMessageType.WITHDRAW, (number,):
-                if scope := self._published.pop(number, None):
-                    scope.cancel()
+                if publication := self._published.pop(number, None):
+                    publication.scope.cancel()
             case _:
                 raise BadMessageError("unexpected message about circuits")
 
-    async def _publish(self, number: int, scope: trio.CancelScope) -> None:
+    async def _publish(self, number: int, publication: _Publication) -> None:
         def announce(host: str) -> None:
             if self.is_admitted():
                 self._chosen.note(CircuitMessage(CircuitMessageType.ADDRESS, (number,), host.encode()), host)
 
         assert self._addresses is not None
-        with scope:
-            await self._addresses.publish(self.guest, announce)
+        with publication.scope:
+            await self._addresses.publish(self.guest, announce, publication.wait_for_request)
             self._published.pop(number, None)

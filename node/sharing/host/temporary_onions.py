@@ -1,17 +1,22 @@
 """Publishes a session's temporary onion addresses, with the tor that carries the session itself."""
 
 import os
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import trio
 
 from node.command_tor import CommandTor
+from node.control.client import ask
+from node.exits import CommandError
 from node.net.serving import BACKLOG
+from node.sharing.calls import RENEW, RenewArguments
 from node.sharing.circuits.addresses import Announce
 from node.sharing.connections.entrance import Entrance
 from node.sharing.links.circuit_gateway import CircuitGateway
 from node.sharing.links.link_onion import publish_link, publish_through
-from node.tor.onion import onion_of
+from node.tor.onion import onion_of, parse_onion
 
 
 class TemporaryOnions:
@@ -39,9 +44,18 @@ class TemporaryOnions:
             announce(f"{onion_of(seed)}.onion")
 
         if self._own is None:
-            await publish_through(self._lender, seed, self._port, _ignore, on_reachable)
+            await publish_through(self._lender, seed, self._port, _ignore, on_reachable, is_temporary=True)
         else:
-            await publish_link(self._lender, self._own, seed, self._port, _ignore, on_reachable)
+            await publish_link(self._lender, self._own, seed, self._port, _ignore, on_reachable, is_temporary=True)
+
+    async def close_circuits(self, host: str) -> None:
+        """Close the circuits to an address, in whichever tor has published it."""
+        onion = parse_onion(host)
+        if self._own and (tor := self._own.started):
+            await tor.close_circuits(onion)
+        with suppress(CommandError, OSError):  # there need not be a lender
+            call = partial(ask, self._lender, RENEW, RenewArguments(onion=onion))
+            await trio.to_thread.run_sync(call, abandon_on_cancel=True)
 
 
 def _ignore(_progress: str) -> None:

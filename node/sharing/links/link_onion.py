@@ -13,11 +13,11 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
 from node.net.nursery import bare_nursery
-from node.sharing.calls import LINK, LinkArguments
+from node.sharing.calls import LINK, RENEW, LinkArguments, RenewArguments
 from node.sharing.links.link import PORT
 from node.tor.external import ExternalTor
 from node.tor.interface import OnionService, Tor, TorState
-from node.tor.onion import onion_of
+from node.tor.onion import Onion, onion_of
 
 WITHDRAW_S = 5.0
 UNREACHABLE = "The link does not work yet, because Tor cannot be reached. "
@@ -25,14 +25,21 @@ RECOVERED = "Tor works again. A guest whose page does not reconnect should choos
 
 
 async def publish_link(
-    home: Path, tor: CommandTor, seed: bytes, port: int, report: Callable[[str], None], reachable: Callable[[], None]
+    home: Path,
+    tor: CommandTor,
+    seed: bytes,
+    port: int,
+    report: Callable[[str], None],
+    reachable: Callable[[], None],
+    *,
+    is_temporary: bool = False,
 ) -> None:
     """Keep an onion service published that leads to a loopback port, until cancelled. Raises UnavailableError.
 
     `report` receives tor's progress and outages. If the daemon stops, the command's own tor takes over the address.
     """
     with suppress(CommandError, OSError):
-        await publish_through(home, seed, port, report, reachable)
+        await publish_through(home, seed, port, report, reachable, is_temporary=is_temporary)
     own = await tor.connected(report, UNREACHABLE)
 
     async def published() -> None:
@@ -42,22 +49,26 @@ async def publish_link(
         report(message)
 
     report("tor: publishing the link")
-    await _serve(own, seed, port, published, tell)
+    await _serve(own, _service(seed, port, is_temporary=is_temporary), published, tell)
+
+
+def _service(seed: bytes, port: int, *, is_temporary: bool) -> OnionService:
+    return OnionService(seed, {PORT: ("127.0.0.1", port)}, is_temporary=is_temporary)
 
 
 async def _serve(
-    tor: Tor, seed: bytes, port: int, published: Callable[[], Awaitable[None]], tell: Callable[[str], Awaitable[None]]
+    tor: Tor, service: OnionService, published: Callable[[], Awaitable[None]], tell: Callable[[str], Awaitable[None]]
 ) -> None:
     try:
         async with bare_nursery() as nursery:
             nursery.start_soon(_report_unreachable, tor, tell)
-            await tor.serve(OnionService(seed, {PORT: ("127.0.0.1", port)}))
+            await tor.serve(service)
             nursery.cancel_scope.cancel()
         await published()
         await _report_outages(tor, tell)
     finally:
         with trio.CancelScope(shield=True), trio.move_on_after(WITHDRAW_S):
-            await tor.withdraw(onion_of(seed))
+            await tor.withdraw(onion_of(service.seed))
 
 
 async def _report_unreachable(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:
@@ -82,9 +93,18 @@ async def _report_outages(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> N
 
 
 async def publish_through(
-    home: Path, seed: bytes, port: int, report: Callable[[str], None], reachable: Callable[[], None]
+    home: Path,
+    seed: bytes,
+    port: int,
+    report: Callable[[str], None],
+    reachable: Callable[[], None],
+    *,
+    is_temporary: bool = False,
 ) -> None:
     """Have the process whose control socket is in `home` publish the service while it can. Raises CommandError."""
+    arguments = LinkArguments(seed=seed.hex(), port=port)
+    if is_temporary:  # a daemon of an earlier release must still accept the link itself
+        arguments["temporary"] = True
     ours, theirs = socket.socketpair()
     token = trio.lowlevel.current_trio_token()
 
@@ -97,7 +117,7 @@ async def publish_through(
 
     def call() -> None:
         with theirs:
-            ask(home, LINK, LinkArguments(seed=seed.hex(), port=port), progress=progress, fd=theirs.fileno())
+            ask(home, LINK, arguments, progress=progress, fd=theirs.fileno())
 
     with ours:
         await trio.to_thread.run_sync(call, abandon_on_cancel=True)
@@ -110,8 +130,15 @@ class LinkApi:
         self._tor = tor
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
+        """Register the handlers."""
         control.register(LINK, self.publish)
+        control.register(RENEW, self.renew)
+
+    async def renew(self, request: Request[RenewArguments]) -> NoFields:
+        """Close the circuits to a temporary service, if this tor hosts it."""
+        if self._tor is not None:
+            await self._tor.close_circuits(Onion(request.args["onion"]))
+        return {}
 
     async def publish(self, request: Request[LinkArguments]) -> NoFields:
         """Host an onion service until the caller closes its socket, which also happens if the caller is killed."""
@@ -133,8 +160,7 @@ class LinkApi:
             nursery.start_soon(
                 _serve,
                 tor,
-                seed,
-                port,
+                _service(seed, port, is_temporary=request.args.get("temporary", False)),
                 lambda: request.progress({"published": True}),
                 lambda message: request.progress({"status": message}),
             )

@@ -80,6 +80,9 @@ class LoopbackTor:
             del self._onions.known[onion]
             self._update_status()
 
+    async def close_circuits(self, onion: Onion) -> None:
+        """Do nothing, because every dial is a new connection."""
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte client authorisation secret for a simulated onion service."""
         if len(secret) != 32:

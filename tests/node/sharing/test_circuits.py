@@ -38,7 +38,8 @@ class Connection:
         self.dialled_at, self.most_open, self.published, self.addresses = [], 1, set(), 0
         self._dialling = 0
         self.is_admitted = True
-        temporary = TemporaryAddresses(self._host)
+        self.renewed = []
+        temporary = TemporaryAddresses(self._host, self._close_circuits)
         self.owner = OwnerBundle(owners_end(self.wires[0]), nursery, GUEST, temporary, lambda: self.is_admitted)
         self.guest = GuestBundle(self.wires[0].guest, nursery)
         self.frames, self.frame_times, self.keys, self.has_ended = [], [], [], False
@@ -80,6 +81,9 @@ class Connection:
     async def _inject(self):
         async for message in self.owner:
             self.keys.append(int(message.content))
+
+    async def _close_circuits(self, host):
+        self.renewed.append(host)
 
     async def _host(self, announce):
         self.addresses += 1
@@ -123,6 +127,7 @@ async def settled(nursery, round_trips, **options):
 @pytest.mark.parametrize("by_address", [False, True])
 async def test_session_moves_to_the_best_of_eight_without_a_pause(autojump_clock, nursery, by_address):
     connection = await settled(nursery, [0.5, 0.45, 0.7, 0.4, 0.6, 0.25, 0.9, 0.55, 0.65], by_address=by_address)
+    await trio.sleep(10)
     assert connection.chosen.round_trip_s == 0.25
     assert (len(connection.dialled_at), connection.most_open, len(connection.open)) == (CANDIDATES, OPEN_MAX, KEPT)
     assert connection.longest_gap_s(0) < 0.3
@@ -152,7 +157,7 @@ async def test_first_circuit_stays_and_dials_become_rare_if_no_other_can_be_buil
     connection = await settled(nursery, [0.3])
     await trio.sleep(200)
     assert connection.open == connection.wires
-    assert len(connection.dialled_at) == CANDIDATES
+    assert len(connection.dialled_at) < CANDIDATES
     assert connection.longest_gap_s(0) < 0.3
 
 
@@ -305,6 +310,7 @@ def ask(number):
 
 async def test_guest_gets_four_addresses_at_a_time_and_they_expire(autojump_clock, nursery):
     connection = await started_owner(nursery, *map(ask, range(10)))
+    await trio.sleep(20)
     assert len(connection.published) == OPEN_MAX
     await connection.wires[0].guest.send_all(CircuitMessage(CircuitMessageType.WITHDRAW, (2,)).pack())
     await trio.sleep(1)
@@ -329,3 +335,40 @@ async def test_guest_who_is_not_admitted_learns_no_address(autojump_clock, nurse
     await connection.wires[0].guest.send_all(ask(2).pack())
     await trio.sleep(10)
     assert (connection.addresses, connection.wires[0].owner.sent) == (1, sent)
+
+
+async def test_search_ends_when_the_best_candidates_are_alike(autojump_clock, nursery):
+    connection = await settled(nursery, [0.5, 0.3, 0.6, 0.31, 0.305, *[0.3] * 4])
+    assert (len(connection.dialled_at), len(connection.open)) == (4, KEPT)
+
+
+async def test_address_that_is_asked_for_again_loses_its_circuits_and_lasts_longer(autojump_clock, nursery):
+    connection = await started_owner(nursery, ask(1), ask(1))
+    await trio.sleep(addresses.LIFETIME_S - 10)
+    (host,) = connection.published
+    assert not connection.renewed
+    await connection.wires[0].guest.send_all(ask(1).pack())
+    await trio.sleep(60)
+    assert (connection.addresses, connection.published, connection.renewed) == (1, {host}, [host])
+    reader = SharingMessageReader(connection.wires[0].guest.receive_some, GUEST_BYTES_MAX)
+    with trio.fail_after(1):
+        assert [host.encode() in (await reader.next()).content for _ in range(3)] == [False, True, True]
+
+
+async def test_guests_take_turns_and_share_no_address(autojump_clock, nursery):
+    tor, numbers, guests = trio.StrictFIFOLock(), count(), {}
+
+    async def host(announce):
+        async with tor:
+            await trio.sleep(10)
+        announce(next(numbers))
+        await trio.sleep_forever()
+
+    temporary = TemporaryAddresses(host)
+    for guest in "aaabbbccc":
+        nursery.start_soon(
+            temporary.publish, guest, lambda name, to=guest: guests.update({name: to}), trio.sleep_forever
+        )
+        await trio.sleep(0.1)
+    await trio.sleep(100)
+    assert "".join(guests.values()) == "abcabcabc"

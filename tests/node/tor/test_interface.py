@@ -4,6 +4,7 @@ import secrets
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ from node.tor.interface import (
     ensure_version,
 )
 from node.tor.onion import Onion, onion_of, reader_key
-from node.tor.socks import DialFailedError
+from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.echo import echo_at, echoed
@@ -157,3 +158,20 @@ def test_tor_version_vulnerable_to_onion_impersonation_is_rejected(
         with pytest.raises(TorOutdatedError, match="upgrade tor with `lucid-node install-tor`") as refusal:
             ensure_version(version, private=private, allow_outdated=allowed)
         assert ("allow_outdated" in str(refusal.value)) is (version == "0.4.9.10")
+
+
+@pytest.mark.component
+async def test_closing_a_temporary_services_circuits_leaves_it_reachable_and_spares_others(request, private_tor):
+    with tempfile.TemporaryDirectory(prefix="b") as directory:
+        async with echo_at(Path(directory, "b")) as target, system(request) as (server, client):
+            lasting = await server.serve(OnionService(secrets.token_bytes(32), {80: target}))
+            temporary = await server.serve(OnionService(secrets.token_bytes(32), {80: target}, is_temporary=True))
+            dial_as_browser = partial(dial_onion, private_tor.socks[1], temporary, 80, "one identity")
+            async with await client.dial(lasting, 80, "peer") as spared, await dial_as_browser() as closed:
+                for onion in (lasting, temporary):
+                    await server.close_circuits(onion)
+                assert not await closed.receive_some()
+                async with await dial_as_browser() as renewed:
+                    for stream in (spared, renewed):
+                        await stream.send_all(b".")
+                        assert await stream.receive_some() == b"."

@@ -1,13 +1,22 @@
 // A connection to the desktop: one WebSocket, or after `spread` several, each on its own Tor circuit.
 // Tor Browser uses one circuit per onion address, so the page asks the desktop for a temporary address for each.
+// An address is expensive, so that of a discarded circuit is asked for again, and then leads to a new circuit.
 import { type Bytes, fromUtf8 } from "../bytes.ts"
 import { Kind } from "../visit/protocol.ts"
-import { CircuitChoice, TICK_MS } from "./choice.ts"
+import { CircuitChoice, SHARED_STALL_MS, TICK_MS } from "./choice.ts"
 import { type CircuitMessage, pack, Type, unpack } from "./messages.ts"
 import { Incoming, Outgoing } from "./stream.ts"
 
 /** PUBLISH_S in node/sharing/circuits/addresses.py. */
 const PUBLISH_MS = 120_000
+/** How long tor tries to reach an onion service. */
+const DIAL_MS = 120_000
+
+interface Dial {
+  timer: number
+  probe?: AbortController
+  socket?: WebSocket
+}
 
 export interface BundleListener {
   onOpened(): void
@@ -36,7 +45,10 @@ export class Bundle {
   private ticker = 0
   private addresses = 0
   /** The dials under way, by the number of their address. */
-  private readonly dials = new Map<number, { timer: number; socket?: WebSocket }>()
+  private readonly dials = new Map<number, Dial>()
+  /** The number of each further circuit's address, and when the circuit last delivered a message. */
+  private readonly dialled = new Map<WebSocket, { number: number; heardAt: number }>()
+  private readonly freeAddresses: number[] = []
 
   constructor(
     first: WebSocket,
@@ -92,10 +104,18 @@ export class Bundle {
     discard(socket)
     this.sockets = this.sockets.filter((other) => other !== socket)
     this.choice.onClosed(now(), socket)
+    const circuit = this.dialled.get(socket)
+    if (!circuit) return
+    this.dialled.delete(socket)
+    // A frozen circuit would not deliver its own end, so the browser would go on using it for that address.
+    if (now() - circuit.heardAt < SHARED_STALL_MS) this.freeAddresses.push(circuit.number)
+    else this.withdraw(circuit.number)
   }
 
   private receive(socket: WebSocket, message: Bytes): void {
     this.choice.onHeard(now(), socket)
+    const circuit = this.dialled.get(socket)
+    if (circuit) circuit.heardAt = now()
     let messages = [message]
     if (this.urlOf && String.fromCharCode(message[0] ?? 0) === Kind.circuit) {
       try {
@@ -110,7 +130,7 @@ export class Bundle {
   /** Return the ordinary messages that this one completes. */
   private handle(socket: WebSocket, { type, numbers: [first = 0, second = 0], data }: CircuitMessage): Bytes[] {
     if (type === Type.data) return this.incoming.accept(first, data)
-    if (type === Type.address) this.open(first, fromUtf8(data))
+    if (type === Type.address) void this.open(first, fromUtf8(data))
     if (type === Type.pong) {
       this.outgoing.acknowledge(first)
       this.choice.onPong(now(), socket, second)
@@ -130,21 +150,27 @@ export class Bundle {
     for (const socket of pings ? this.sockets : [])
       sendOn(socket, pack(Type.ping, [this.incoming.received, time, socket === choice.chosen ? choice.number : 0]))
     if (dials) {
-      const number = ++this.addresses
+      const number = this.freeAddresses.pop() ?? ++this.addresses
       this.dials.set(number, { timer: setTimeout(() => this.failDial(number), PUBLISH_MS) })
       sendOn(choice.chosen, pack(Type.address, [number]))
     }
   }
 
-  private open(number: number, host: string): void {
+  private async open(number: number, host: string): Promise<void> {
     const dial = this.dials.get(number)
     const url = this.urlOf?.(host)
-    if (!dial || dial.socket || !url) return
+    if (!dial || dial.probe || !url) return
+    clearTimeout(dial.timer)
+    dial.timer = setTimeout(() => this.failDial(number), DIAL_MS)
+    dial.probe = new AbortController()
+    await buildCircuit(host, dial.probe.signal)
+    if (dial.probe.signal.aborted) return
     const socket = new WebSocket(url)
     dial.socket = socket
     socket.onclose = () => this.failDial(number)
     socket.onopen = () => {
       this.endDial(number, socket)
+      this.dialled.set(socket, { number, heardAt: -Infinity })
       this.sockets.push(socket)
       this.listen(socket)
       const join = pack(Type.join, [], this.secret ?? undefined)
@@ -153,18 +179,33 @@ export class Bundle {
   }
 
   private failDial(number: number): void {
-    const socket = this.dials.get(number)?.socket
-    if (socket) discard(socket)
+    const dial = this.dials.get(number)
+    dial?.probe?.abort()
+    if (dial?.socket) discard(dial.socket)
     this.endDial(number, null)
+    this.withdraw(number)
   }
 
-  /** A circuit outlives its address, so even the winner's is withdrawn at once. */
   private endDial(number: number, socket: WebSocket | null): void {
     clearTimeout(this.dials.get(number)?.timer)
     this.dials.delete(number)
     this.choice.onDialled(now(), socket)
+  }
+
+  private withdraw(number: number): void {
     sendOn(this.choice.chosen, pack(Type.withdraw, [number]))
   }
+}
+
+/**
+ * Make tor connect to a host. Firefox abandons a WebSocket after 20 seconds, but waits for a request. The first one may
+ * meet the address's former circuit as it closes. If both fail, the browser may block requests only.
+ */
+async function buildCircuit(host: string, signal: AbortSignal): Promise<void> {
+  const probe = () => fetch(`http://${host}/probe`, { mode: "no-cors", cache: "no-store", signal })
+  await probe()
+    .catch(probe)
+    .catch(() => {})
 }
 
 function sendOn(socket: WebSocket, message: Bytes): void {

@@ -7,13 +7,13 @@ const GRACE_MS = 200
 const AVOID_MS = 10_000
 const DRAIN_MS = 2000
 const DEAD_MS = 10_000
-const SHARED_STALL_MS = 2000
+export const SHARED_STALL_MS = 2000
 const SAMPLES_MIN = 4
 const SAMPLES_KEPT = 25
-const GAIN_MS = 10
+const GAIN_MS = 20
 const CANDIDATES = 8
-const OPEN_MAX = 4
 const KEPT = 3
+const OPEN_MAX = KEPT + 1
 const REPLACE_MS = 60_000
 const REPLACE_LAST_SPARE_MS = 10_000
 const DOUBLINGS = 5
@@ -99,6 +99,7 @@ export class CircuitChoice<Key> {
   tick(now: number): Step<Key> {
     if (!this.open.length) return { pings: false, dials: false, closes: [] }
     this.reconsider(now)
+    if (this.isSearchFutile()) this.dials = CANDIDATES
     const closes = this.losers(now).map(({ key }) => key)
     for (const circuit of closes) this.onClosed(now, circuit)
     const pings = now - this.pingedAt >= PING_MS
@@ -124,6 +125,12 @@ export class CircuitChoice<Key> {
   private isFirstUnwanted(): boolean {
     const others = this.measured().filter((one) => one !== this.first)
     return this.open.includes(this.first) && others.length >= 2
+  }
+
+  private isSearchFutile(): boolean {
+    const best = this.measured().filter((candidate) => candidate !== this.first)
+    const spread = (best[KEPT - 1]?.roundTrip ?? Infinity) - (best[0]?.roundTrip ?? 0)
+    return this.failures >= KEPT || spread <= GAIN_MS
   }
 
   private choose(now: number, next: Candidate<Key>): void {
@@ -170,7 +177,7 @@ export class CircuitChoice<Key> {
 
   private mayDial(now: number): boolean {
     const count = this.open.length + this.dialling
-    if (this.dials < CANDIDATES) return count < OPEN_MAX
+    if (this.dials < CANDIDATES) return count < (this.open.includes(this.first) ? OPEN_MAX : KEPT)
     const pause = (count > 1 ? REPLACE_MS : REPLACE_LAST_SPARE_MS) * 2 ** Math.min(this.failures, DOUBLINGS)
     return count < KEPT && now - this.dialledAt >= pause
   }
