@@ -62,7 +62,10 @@ class SharingMessageKind(IntEnum):
     the frame was not fully visible, and 1 if it cannot know.
     """
     INPUT = ord("I")
-    """Guest: a list of input events, in the format of `InputInjector.inject`."""
+    """Guest: {stream, epoch, n, at, seen, do}, an entry with the actions of `parse_actions`; or {stream}, to resume.
+
+    Without the feature `sequence`: only the list of actions.
+    """
     RECEIPT = ord("V")
     """Guest: a view receipt, as {first, last, frames, digest, signature, claim, stream}. See view_receipts.py."""
     PASTE = ord("P")
@@ -84,6 +87,8 @@ class SharingMessageKind(IntEnum):
     # Optional features. Release 0.2.0 closes the connection on these, so each side sends only what the other offers.
     OPTIONS = ord("O")
     """Guest: the features from WELCOME whose messages it wants, as a JSON list."""
+    APPLIED = ord("a")
+    """Owner: {stream, epoch, applied, copies}, the progress of numbered input. After a loss, also {lost, partial}."""
     DELIVERY = ord("v")
     """Owner: a signed statement of what was sent, which countersigns receipts (pipeline.proofs.delivery)."""
     CHAT = ord("c")

@@ -46,7 +46,8 @@ class Broadcast:
         self._owners = list[Guest]()
         """The owner's own viewers, which are not announced and sign nothing."""
         self._epoch = b""
-        self._number = 0
+        self.number = 0
+        """The number of the newest frame."""
         self._slowed_at = 0.0
         self._since_key = 0
         self._input_at = -KEY_REST_S
@@ -63,11 +64,11 @@ class Broadcast:
     def show(self, fragment: Fragment) -> bool:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
         epoch, frame, is_key = split_fragment(fragment.data)
-        self._epoch, self._number = epoch or self._epoch, self._number + 1
+        self._epoch, self.number = epoch or self._epoch, self.number + 1
         for guest in (*self._recipients(), *self._owners):
             if epoch:
                 guest.new_segment()
-            guest.offer(self._epoch, self._number, frame, is_key=is_key)
+            guest.offer(self._epoch, self.number, frame, is_key=is_key)
         self._since_key = 1 if is_key else self._since_key + 1
         if self._since_key >= KEY_FRAMES and trio.current_time() - self._input_at >= KEY_REST_S:
             self._since_key = 0
@@ -79,7 +80,7 @@ class Broadcast:
 
         async def send_and_acknowledge(data: bytes) -> None:
             await send(data)
-            viewer.acknowledge(self._number)
+            viewer.acknowledge(self.number)
 
         viewer = Guest(owner, now, send_and_acknowledge, watches=True)
         self._owners.append(viewer)

@@ -202,7 +202,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
         "owner": of.identity.hex(),
         "session": of.session.hex(),
         "guest": guest.node.hex(),
-        "features": [*(name for name, is_offered in features.items() if is_offered), "point", "resume"],
+        "features": [*(name for name, is_offered in features.items() if is_offered), "point", "resume", "sequence"],
     }
 
 
@@ -284,8 +284,11 @@ async def _host(entrance: Entrance, guest: Guest, bundle: OwnerBundle) -> None:
 
             nursery.start_soon(serve)
             nursery.start_soon(_await_admission, entrance, guest)
+            nursery.start_soon(desktop.input.serve, guest)
             async for message in bundle:
                 await handle_message(desktop, guest, message)
+            with trio.move_on_after(GOODBYE_S):
+                await desktop.input.deliver(guest)
             nursery.cancel_scope.cancel()
     finally:
         if guest in desktop.connections:

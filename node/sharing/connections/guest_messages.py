@@ -1,7 +1,7 @@
 """Handles the messages that a connected guest sends to a shared desktop."""
 
 import json
-from typing import Any, Final
+from typing import Any
 
 from node.exits import UsageError
 from node.sharing.clipboards.clipboard import TEXT_BYTES_MAX
@@ -10,6 +10,7 @@ from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.connections.guests import Guest, display_name
 from node.sharing.files.file_transfer import parse_fields
 from node.sharing.host.desktop import SharedDesktop
+from node.sharing.input.events import COORDINATE_MAX
 from node.sharing.protocol import (
     BadMessageError,
     SharingMessage,
@@ -18,16 +19,12 @@ from node.sharing.protocol import (
 from node.sharing.view_receipts import receipt_fields, verify_view_receipt
 from pipeline.proofs.rights import Right, known_rights
 
-COORDINATE_MAX: Final = 32_767
-
 
 async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
     """Handle a guest's message, as far as the guest's rights allow."""
-    if message.kind in {SharingMessageKind.INPUT, SharingMessageKind.PASTE}:
-        await desktop.wait_out_gap()
-        if guest in desktop.guests:
-            guest.inputs += 1
-            desktop.received[guest.node] = {"since": guest.since, "count": guest.inputs}
+    if message.kind in {SharingMessageKind.INPUT, SharingMessageKind.PASTE} and guest in desktop.guests:
+        guest.inputs += 1
+        desktop.received[guest.node] = {"since": guest.since, "count": guest.inputs}
     match message.kind:
         case SharingMessageKind.RDP if guest in desktop.connections:
             await guest.handle_rdp_data(message.content)
@@ -37,11 +34,7 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
         case SharingMessageKind.HELLO if guest in desktop.connections:
             _set_name(desktop, guest, display_name(message.content.decode(errors="replace")))
         case SharingMessageKind.INPUT if not guest.watches and _may(desktop, guest, GuestChannel.VIDEO):
-            done = json.loads(message.content)
-            if isinstance(done, list):
-                await desktop.inject(guest, done)
-                if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
-                    await desktop.clipboard.wait_until_pasted()
+            _queue_input(desktop, guest, json.loads(message.content))
         case SharingMessageKind.PASTE if message.content:  # an empty one would only erase the owner's clipboard
             await _paste(desktop, guest, message.content)
         case SharingMessageKind.RECEIPT:
@@ -62,20 +55,25 @@ def _may(desktop: SharedDesktop, guest: Guest, channel: Right | GuestChannel) ->
 
 def _set_name(desktop: SharedDesktop, guest: Guest, name: str) -> None:
     if name != guest.name and (listed := desktop.guest_list.get(guest.node)):
-        _note(desktop, guest, "name", name=name)
+        desktop.note(guest, "name", name=name)
         guest.name = listed.name = name
         desktop.send_status()
 
 
-async def _paste(desktop: SharedDesktop, guest: Guest, content: bytes) -> None:
-    if Right.PASTE not in desktop.grants.held(guest.node):
+def _queue_input(desktop: SharedDesktop, guest: Guest, content: object) -> None:
+    if isinstance(content, list):
+        desktop.input.receive_unnumbered(guest, content)
+    elif isinstance(content, dict) and any(event.kind == "p" for event in desktop.input.receive(guest, content)):
         _request_right(desktop, guest, Right.PASTE)
-    elif _may(desktop, guest, Right.PASTE):
-        text = content.decode()
-        if len(content) <= TEXT_BYTES_MAX:
-            _note(desktop, guest, "paste", characters=len(text))
-            desktop.spend(guest.node, Right.PASTE)  # first, so that no other guest can use it meanwhile
-            await desktop.clipboard.put(text)
+
+
+async def _paste(desktop: SharedDesktop, guest: Guest, content: bytes) -> None:
+    _request_right(desktop, guest, Right.PASTE)
+    if not guest.gets_frames:  # an RDP client sends whatever its user copies, and its keys bypass the queue
+        if _may(desktop, guest, Right.PASTE) and len(content) <= TEXT_BYTES_MAX:
+            await desktop.paste(guest, content.decode())
+    elif not guest.watches and _may(desktop, guest, GuestChannel.VIDEO):
+        desktop.input.receive_unnumbered(guest, [["p", content.decode()]])
 
 
 def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
@@ -92,7 +90,7 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
                 text = chat_text(message.content.decode())
             except UsageError as error:
                 raise BadMessageError(str(error)) from error
-            _note(desktop, guest, "chat", text=text)
+            desktop.note(guest, "chat", text=text)
             desktop.chat.post(guest, text)
         case SharingMessageKind.RESIZE if desktop.resize and not desktop.grants.is_paused:
             size = parse_fields(message, width=int, height=int)
@@ -111,7 +109,7 @@ def _point(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> Non
     position = parse_fields(message, x=int, y=int)
     if not guest.has_pointed:
         guest.has_pointed = True
-        _note(desktop, guest, "point")
+        desktop.note(guest, "point")
     x, y = (max(0, min(position[axis], COORDINATE_MAX)) for axis in "xy")
     desktop.point(guest.node, (x, y))
 
@@ -120,20 +118,13 @@ async def _keep_receipt(desktop: SharedDesktop, guest: Guest, fields: Any) -> No
     was_in = any(participant.key == guest.node for participant in desktop.participants)
     if was_in and (receipt := verify_view_receipt(guest.node, desktop.opening, fields)) is not None:
         guest.signed += receipt.seen.frames
-        _note(desktop, guest, receipt.claim.domain, **receipt_fields(receipt.seen, receipt.signature))
+        desktop.note(guest, receipt.claim.domain, **receipt_fields(receipt.seen, receipt.signature))
         await guest.countersign(receipt)
 
 
 def _request_right(desktop: SharedDesktop, guest: Guest, right: Right) -> None:
     is_open = right in desktop.possible and right not in desktop.grants.held(guest.node)
     if is_open and not guest.watches and _may(desktop, guest, GuestChannel.VIDEO):
-        _note(desktop, guest, "ask", right=right)
+        desktop.note(guest, "ask", right=right)
         desktop.grants.asked.setdefault((guest.node, right), desktop.now())
         desktop.send_status()
-
-
-def _note(desktop: SharedDesktop, guest: Guest, kind: str, **fields: object) -> None:
-    """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
-    if not guest.may_be_noted():
-        raise BadMessageError("this guest's actions exceed the rate limit of the audit trail")
-    desktop.audit(kind, node=guest.node.hex(), **fields)

@@ -105,7 +105,7 @@ class Grants:
             return f"the desktop's owner has not allowed this ({channel})"
         if self.is_paused:
             return PAUSED
-        return self.withheld.get(channel) or (self._input_refusal(despite_gap=despite_gap) if channel in INPUT else "")
+        return self.withheld.get(channel) or (self.input_refusal(despite_gap=despite_gap) if channel in INPUT else "")
 
     def policy_refusal(self, node: NodeId) -> str:
         """Return why the policy does not admit a key now; empty if it does."""
@@ -117,7 +117,8 @@ class Grants:
             return PAUSED
         return f"there is no video: {self.missing}" if self.missing and not despite_gap else ""
 
-    def _input_refusal(self, *, despite_gap: bool) -> str:
+    def input_refusal(self, *, despite_gap: bool) -> str:
+        """Return why no guest's input may pass now; empty if it may."""
         if why := self._interruption(despite_gap=despite_gap):
             return why
         if self.withheld and (control := CONTROL & self.in_use) and control <= self.withheld.keys():
@@ -129,7 +130,7 @@ class Grants:
     @property
     def suspension(self) -> str:
         """Why guests' input is dropped at the moment; empty if it is not."""
-        return self._input_refusal(despite_gap=False)
+        return self.input_refusal(despite_gap=False)
 
     @property
     def in_use(self) -> set[Right]:

@@ -68,13 +68,15 @@ class Guest:
         self._pacer = FramePacer()
         self._next_keyframe = 0.0
         self._is_ending = False
-        self._heard = trio.current_time()
+        self.heard_at = trio.current_time()
         self._more = trio.Event()
-        self._notes, self._noted = float(NOTES_BURST), self._heard
+        self._notes, self._noted = float(NOTES_BURST), self.heard_at
         self.gets_frames = True
         """Whether the guest is sent the recorded frames. An RDP client's video comes from another encoder."""
         self.inputs = 0
         """The input messages that this connection has delivered."""
+        self.shown = 0
+        """The last frame that the viewer has acknowledged."""
         self.signed = 0
         """The number of frames that the guest has signed receipts for on this connection."""
         self.link: LinkGuest | None = None
@@ -132,6 +134,12 @@ class Guest:
         self._outgoing.append(SharingMessage(kind, json.dumps(fields, ensure_ascii=False).encode()))
         self._more.set()
 
+    def acknowledge_input(self, progress: dict[str, object]) -> None:
+        """Queue an acknowledgement in place of an unsent one, so that they do not pile up on a stalled connection."""
+        if self._outgoing and self._outgoing[-1].kind is SharingMessageKind.APPLIED:
+            self._outgoing.pop()
+        self.enqueue(SharingMessageKind.APPLIED, progress)
+
     def expect(self, header: bytes) -> None:
         """Send the video's MP4 header before the first frame, so that the viewer knows that video is pending."""
         if header and self.gets_frames:
@@ -167,8 +175,9 @@ class Guest:
 
     def acknowledge(self, number: int) -> None:
         """Note that the viewer has acknowledged a frame."""
-        self._heard = trio.current_time()
-        self._pacer.acknowledge(self._heard, number)
+        self.heard_at = trio.current_time()
+        self.shown = number
+        self._pacer.acknowledge(self.heard_at, number)
         if self._pacer.has_waiting:
             self._more.set()
 
@@ -180,7 +189,7 @@ class Guest:
     @property
     def is_silent(self) -> bool:
         """Whether the connection has stalled."""
-        return trio.current_time() - self._heard >= GONE_S
+        return trio.current_time() - self.heard_at >= GONE_S
 
     async def handle_rdp_data(self, data: bytes) -> None:
         """Handle data from an RDP client. Ignored for other guests."""

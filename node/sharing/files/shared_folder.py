@@ -243,14 +243,15 @@ class SharedFiles:
         """Put uploaded files on the desktop's clipboard."""
         paths = [self.folder / clean(name) for name in names if isinstance(name, str)]
         if self._desktop.refusal(node, Right.PASTE) or not all(map(os.path.isfile, paths)):
+            self._desktop.input.refuse_upload(node)
             return
         uris = [path.as_uri() for path in paths]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         self._desktop.audit(Right.PASTE, node=node.hex(), files=len(paths))
         self._desktop.spend(node, Right.PASTE)
-        await self._desktop.clipboard.offer(
-            {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
-        )
+        content = {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
+        if not await self._desktop.clipboard.offer(content):
+            self._desktop.input.refuse_upload(node)
 
     # ------------------------------------------------------------------ guests
 
@@ -326,7 +327,8 @@ class SharedFiles:
     async def _receive_picture(self, coming: _ResumableTransfer, upload: _Upload) -> None:
         part = ImageUpload(upload.size)
         await self._take(coming, part)
-        await self._desktop.clipboard.offer({PICTURE: part.content.getvalue()})
+        if not await self._desktop.clipboard.offer({PICTURE: part.content.getvalue()}):
+            self._desktop.input.refuse_upload(coming.node)
 
     async def _take(self, coming: _ResumableTransfer, part: PartialUpload) -> None:
         async def put(piece: bytes) -> None:

@@ -99,6 +99,8 @@ class RightsMessage(TypedDict):
     suspended: NotRequired[str]
     waiting: NotRequired[bool]
     expired: NotRequired[bool]
+    tick: NotRequired[int]
+    """For an RDP client: a number to return, which stands for a frame and so dates the input that follows."""
 
 
 class Page(Protocol):
@@ -352,7 +354,9 @@ class Visit:
             case SharingMessageKind.WELCOME:
                 await self._welcomed(json.loads(message.content), page, desktop)
             case SharingMessageKind.RIGHTS:
-                self._note_admission(json.loads(message.content))
+                rights: RightsMessage = json.loads(message.content)
+                self._note_admission(rights)
+                await self._return_tick(rights, desktop)
             case SharingMessageKind.FRAME | SharingMessageKind.RDP if self._may_spread and self._open_circuit:
                 desktop.spread(self._open_circuit)
             case SharingMessageKind.NO if self._has_expired:
@@ -381,6 +385,11 @@ class Visit:
         if self.name and not self._has_sent_name:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
         self._has_sent_name = True
+
+    async def _return_tick(self, rights: RightsMessage, desktop: GuestBundle) -> None:
+        if isinstance(tick := rights.get("tick"), int) and 0 <= tick < 1 << 32:
+            with suppress(trio.BrokenResourceError):  # the desktop's last messages are still to be read
+                await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, tick.to_bytes(4, "big")))
 
     def _note_admission(self, rights: RightsMessage) -> None:
         """Say when the guest starts and stops waiting. Only an admitted guest has rights."""

@@ -10,10 +10,9 @@ guest_messages.py handles what they send.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 import trio
 
@@ -21,16 +20,16 @@ from consensus.ids import Millis, NodeId
 from node.sharing.clipboards.clipboard import Clipboard
 from node.sharing.connections.broadcast import Broadcast, FrameControl
 from node.sharing.connections.chat import Chat, chat_text
+from node.sharing.connections.guest_input import GuestInput
 from node.sharing.connections.guest_list import ENDED, WAITING, GuestList, ListedGuest
 from node.sharing.connections.guest_rights import Grants, GuestChannel, Level
 from node.sharing.connections.guests import Guest
-from node.sharing.input.input_queue import InputInjector
+from node.sharing.input.injector import InputInjector
 from node.sharing.policies.policy import UNRESTRICTED, focused_classes, matches_any
-from node.sharing.protocol import SharingMessageKind
+from node.sharing.protocol import BadMessageError, SharingMessageKind
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right, known_rights
-from pipeline.sources.x11.display import DisplayClosedError
 from pipeline.sources.x11.monitors import Monitor
 from pipeline.stream import Fragment
 
@@ -41,8 +40,6 @@ QUIET_S: Final = 0.6
 """Guests are checked with the first frame after PACE_S, which needs no wake-up of its own, or else after QUIET_S."""
 STATUS_S: Final = 5.0
 """Interval at which guests are sent their connection's latency."""
-GAP_PATIENCE_S: Final = 3.0
-"""How long input waits for the video to resume, so that a brief capture gap loses no keys."""
 POLICY_S: Final = 1.0
 """Interval at which idle connections are checked against the policy's hours."""
 REPLACED: Final = "you have connected to this desktop again from somewhere else"
@@ -96,9 +93,9 @@ class SharedDesktop:
         self.clipboard = clipboard
         self.now = now
         self.audit = audit
-        self._gap_patience = 0.0
+        self.input = GuestInput(self, hands, self._in_input_thread)
         self.received = dict[NodeId, dict[str, int]]()
-        """Each node's last connection that delivered input, and its message count. The viewer resends the rest."""
+        """Each node's last connection that delivered input, and its message count. Older viewers resend the rest."""
         self._monitors: list[Monitor] | None = None
         """The monitors, or None if they must be queried again."""
         self.changed = trio.Event()
@@ -111,8 +108,8 @@ class SharedDesktop:
         """Set, and replaced, when `pointers` changes."""
         self.resize = resize
         self.chat = Chat(partial(self.recipients, GuestChannel.CHAT), now)
-        self._checked_at, self._suspension = 0.0, ""
-        """When the guests were last checked, and why their input was suspended then."""
+        self._checked_at = 0.0
+        """When the guests were last checked."""
         self._until_check = trio.CancelScope()
 
     @property
@@ -179,11 +176,6 @@ class SharedDesktop:
     def set_recording_state(self, *, is_paused: bool, missing: str) -> None:
         """Update the recorder's state. Guests may use the desktop only while it is being recorded."""
         if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
-            # Input typed during a pause is never injected, nor is input for a picture that may have moved.
-            if is_paused or self.grants.is_paused or self._hands.needs_video:
-                self._gap_patience = trio.current_time()
-            elif not self.grants.missing:
-                self._gap_patience = trio.current_time() + GAP_PATIENCE_S
             self.grants.is_paused = is_paused
             self.grants.missing = missing
             self.send_status()
@@ -266,6 +258,7 @@ class SharedDesktop:
         """Send a recorded frame to the viewers."""
         if self.broadcast.show(fragment):
             self._monitors = None
+        self.input.queue.note_frame(self.broadcast.number, trio.current_time())
         if trio.current_time() - self._checked_at >= PACE_S:
             self._until_check.cancel()
 
@@ -314,16 +307,11 @@ class SharedDesktop:
         """Monitor the guests' connections and send them status updates, until cancelled."""
         status_at = trio.current_time()
         input_state = self._input_state()
-        silent = set[Guest]()
         while True:
             with self._until_check:
                 await trio.sleep(QUIET_S)
             self._until_check, self._checked_at = trio.CancelScope(), trio.current_time()
-            before = silent
-            silent = {guest for guest in self.guests if guest.is_silent and not guest.watches}
-            was_suspended, self._suspension = self._suspension, self.grants.suspension
-            if silent - before or (self._suspension and not was_suspended):  # a button's release would not arrive
-                await self.release()
+            self.input.review()
             if self._monitors is None:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.recipients(GuestChannel.VIDEO):
@@ -336,12 +324,7 @@ class SharedDesktop:
 
     def _input_state(self) -> dict[str, object]:
         """Return the desktop state needed by a guest who has keyboard or mouse access."""
-        hands = self._hands
-        return {
-            "copies": self.clipboard.copies,
-            "owner_active": hands.owner_is_active,
-            "lost_keys": hands.lost_keys._asdict(),
-        }
+        return {"copies": self.clipboard.copies, "owner_active": self._hands.owner_is_active}
 
     # ------------------------------------------------------------------ guests
 
@@ -399,29 +382,23 @@ class SharedDesktop:
             self.pointed.set()
             self.pointed = trio.Event()
 
-    async def wait_out_gap(self) -> None:
-        """Wait for missing video to resume, as long as input may be held back for that."""
-        if self.grants.missing:
-            with trio.move_on_at(self._gap_patience):
-                while self.grants.missing:
-                    await self.changed.wait()
+    def note(self, guest: Guest, kind: str, **fields: object) -> None:
+        """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
+        if not guest.may_be_noted():
+            raise BadMessageError("this guest's actions exceed the rate limit of the audit trail")
+        self.audit(kind, node=guest.node.hex(), **fields)
 
-    async def inject(self, guest: Guest, done: list[Any]) -> None:
-        """Inject a guest's input events, each only if it is allowed at that moment."""
-        self.broadcast.note_input()
-        wakes = not self._hands.needs_video
-        if self.grants.missing and wakes:  # a movement wakes a blanked screen
-            done = [action for action in done if isinstance(action, list) and action[:1] == ["m"]]
-
-        def may(right: Right) -> bool:
-            return guest in self.guests and not self.refusal(guest.node, right, despite_gap=wakes)
-
-        await self._in_input_thread(partial(self._hands.inject, done, may))
+    async def paste(self, guest: Guest, text: str) -> bool:
+        """Put the text of a guest who may paste on the clipboard, and return whether it is. Raises BadMessageError."""
+        if not text:  # it would only erase the owner's clipboard
+            return False
+        self.note(guest, "paste", characters=len(text))
+        self.spend(guest.node, Right.PASTE)  # first, so that no other guest can use it meanwhile
+        return await self.clipboard.put(text)
 
     async def release(self) -> None:
-        """Release the mouse buttons that guests are holding, for example after a right has been revoked."""
-        with suppress(DisplayClosedError):  # the session is ending
-            await self._in_input_thread(self._hands.release)
+        """Cancel a drag that its guest cannot finish, for example after a right has been revoked."""
+        await self.input.release()
 
     async def _in_input_thread(self, act: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
@@ -433,8 +410,7 @@ class SharedDesktop:
     def send_status(self) -> None:
         """Send the current state to the guests, and wake the tasks that wait for `changed`."""
         self._wake()
-        if self.grants.suspension != self._suspension:
-            self._until_check.cancel()
+        self.input.review()
         self.grants.had_control |= any(map(self.recipients, CONTROL))
         for guest in self.connections:
             guest.enqueue(SharingMessageKind.RIGHTS, self.rights_of(guest))
@@ -450,6 +426,7 @@ class SharedDesktop:
         if guest in self.lobby:
             return {**common, "allowed": [], "asked": [], "guests": 0, "missing": WAITING, "waiting": True}
         held = grants.held(guest.node)
+        has_control, lost_keys = CONTROL & held and guest in self.guests, self.input.lost_keys(guest)
         refused = {right: why for right, why in grants.withheld.items() if right in held} | grants.refusals
         return {
             **common,
@@ -460,7 +437,8 @@ class SharedDesktop:
             "guests": len(self.guests),
             "missing": grants.suspension if grants.is_paused else grants.missing,
             **({"suspended": grants.suspension, "paused": grants.is_paused} if grants.suspension else {}),
-            **(self._input_state() if CONTROL & held and guest in self.guests else {}),
+            **(self._input_state() if has_control else {}),
+            **({"lost_keys": lost_keys} if has_control or lost_keys["total"] else {}),
         }
 
     def _send_monitors(self, guest: Guest) -> None:

@@ -12,6 +12,7 @@ owner allows it. Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XI
 
 import os
 import tempfile
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
@@ -20,6 +21,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
+from Xlib import error
+from Xlib.ext import ge, xinput
 from Xlib.protocol import rq
 
 from consensus.ids import Millis, NodeId
@@ -28,6 +31,8 @@ from node.net.nursery import bare_nursery
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.connections.guests import Guest, GuestRefusedError
 from node.sharing.host.virtual_desktop import FORBIDDEN
+from node.sharing.input.input_queue import AGE_MAX_S
+from node.sharing.input.rdp_gate import LOST, STOPPED, Presses, RdpGate
 from node.sharing.input.xkb import Xkb
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from pipeline.child import child
@@ -42,6 +47,8 @@ LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
 REQUIRED_FILES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
+WATCH_S: Final = 0.25
+"""Interval at which the presses of the guest's devices are counted."""
 DEVICES: Final = {Right.KEYBOARD: ("xrdpKeyboard", 3), Right.MOUSE: ("xrdpMouse", 2)}
 """For each right: the name of the guest's device, and the ID of its master device on any X server."""
 ATTACH = 3
@@ -98,6 +105,8 @@ EnableFuseMount=false
 """The configuration of xrdp-chansrv. With any other address it would listen on the network."""
 MessageHandler = Callable[[Guest, SharingMessage], Awaitable[None]]
 """Passes a guest's message to the desktop, which checks the guest's rights."""
+Audit = Callable[..., None]
+"""Writes a line of the audit trail."""
 
 
 class _MoveDevice(rq.Request):  # type: ignore[misc]
@@ -127,9 +136,20 @@ class RdpServer:
         self.taken = trio.Lock()
         self.guest = NodeId(b"")
         """The lock held by the connected RDP guest, and that guest's node."""
+        self.gate = RdpGate()
+        """That guest's gate, which outlives a connection."""
         self._connection = open_display(display)
-        self._connection.xinput_query_version()
+        # From version 2.1 on, raw events also arrive while a menu or a drag grabs the device.
+        opcode = self._connection.display.get_extension_major(xinput.extname)
+        xinput.XIQueryVersion(display=self._connection.display, opcode=opcode, major_version=2, minor_version=2)
         self._numbers = {device.name: device.deviceid for device in self._connection.xinput_query_device(0).devices}
+        presses = xinput.RawKeyPressMask | xinput.RawButtonPressMask
+        self._connection.screen().root.xinput_select_events(
+            [(self._numbers[name], presses) for name, _ in DEVICES.values()]
+        )
+        self._attached = set[Right]()
+        self._presses = Presses(Counter(), Counter())
+        """Both belong to the thread that moves the devices."""
         self._moves = dict[Right, bool]()
         """Whether the device for each right is attached."""
         self._xkb = Xkb(self._connection)
@@ -146,14 +166,35 @@ class RdpServer:
                 self._moves[right] = is_allowed
                 self._mover.submit(self._move, right, attach=is_allowed)
 
+    async def take_presses(self) -> Presses:
+        """Wait until `allow` has taken effect, and return the guest's presses since the last call."""
+
+        def take() -> Presses:
+            with suppress(error.ConnectionClosedError):  # the session is ending
+                self._count_presses()
+            presses, self._presses = self._presses, Presses(Counter(), Counter())
+            return presses
+
+        return await trio.to_thread.run_sync(self._mover.submit(take).result, abandon_on_cancel=True)
+
     def close(self) -> None:
         """Disconnect from the displays."""
         self.clipboard.close()
         self._mover.submit(self._connection.close)
         self._mover.shutdown(wait=False)
 
+    def _count_presses(self) -> None:
+        self._connection.sync()
+        while self._connection.pending_events():
+            event = self._connection.next_event()
+            if event.type == ge.GenericEventCode:
+                right = Right.KEYBOARD if event.evtype == xinput.RawKeyPress else Right.MOUSE
+                (self._presses.applied if right in self._attached else self._presses.dropped)[right] += 1
+
     def _move(self, right: Right, *, attach: bool) -> None:
         name, master = DEVICES[right]
+        self._count_presses()
+        (self._attached.add if attach else self._attached.discard)(right)
         if attach and right == Right.KEYBOARD:
             # The detached keyboard has followed the guest's Caps Lock and Num Lock. Attaching gives it the display's.
             self._xkb.lock(self._xkb.state(self._numbers[name]))
@@ -171,6 +212,7 @@ class RdpServer:
     def admit(
         self,
         hear: MessageHandler,
+        audit: Audit,
         wait_until_allowed: Callable[[NodeId], Awaitable[None]],
         node: NodeId,
         since: Millis,
@@ -182,7 +224,7 @@ class RdpServer:
         if watches:
             raise GuestRefusedError("view-only guests must use a browser: run the command again without --rdp")
         self.check_free(node)
-        return RdpGuest(self, hear, partial(wait_until_allowed, node), node, since, send)
+        return RdpGuest(self, hear, audit, partial(wait_until_allowed, node), node, since, send)
 
     def check_free(self, node: NodeId) -> None:
         """Raise GuestRefusedError if another guest has the connection."""
@@ -199,6 +241,7 @@ class RdpGuest(Guest):
         self,
         server: RdpServer,
         hear: MessageHandler,
+        audit: Audit,
         wait_until_allowed: Callable[[], Awaitable[None]],
         node: NodeId,
         since: Millis,
@@ -214,6 +257,10 @@ class RdpGuest(Guest):
         self.gets_frames = False
         self._server = server
         self._hear = hear
+        self._audit = audit
+        self._opened_at = trio.current_time()
+        self._status = dict[str, object]()
+        """The desktop's last RIGHTS message."""
         self._wait_until_allowed = wait_until_allowed
         self._rights = list[Right]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
@@ -241,12 +288,21 @@ class RdpGuest(Guest):
         if kind in {SharingMessageKind.RIGHTS, SharingMessageKind.NO}:
             self._rights = fields["allowed"] if kind is SharingMessageKind.RIGHTS else []
             if self._begun.is_set():
-                self._server.allow(self._rights)
+                self._attach_devices()
+        if kind is SharingMessageKind.RIGHTS:
+            self._status = fields
+            fields = fields | {"tick": 1 + int(trio.current_time() - self._opened_at)}
+            if self._begun.is_set() and self._server.gate.is_stopped:
+                fields = {"suspended": STOPPED} | fields
         super().enqueue(kind, fields)
 
     async def handle_rdp_data(self, data: bytes) -> None:
         """Forward the client's data to xrdp."""
         await self._begun.wait()
+        if self.shown and trio.current_time() - self._opened_at - self.shown > AGE_MAX_S:
+            self._server.gate.hold(trio.current_time())
+            self._attach_devices()
+            await self._check_presses()  # the stream is encrypted, so late input can only be made ineffective
         await self._xrdp.send_all(data)
 
     async def serve(self) -> None:
@@ -256,16 +312,41 @@ class RdpGuest(Guest):
             await super().serve()
             nursery.cancel_scope.cancel()
 
+    def acknowledge(self, number: int) -> None:
+        """Note the `tick` that the guest's node has returned. The data that follows it cannot be older."""
+        self.shown = number
+
+    def _attach_devices(self) -> None:
+        self._server.allow(self._server.gate.usable(self._rights))
+
+    async def _check_presses(self) -> None:
+        gate, presses = self._server.gate, await self._server.take_presses()
+        was_stopped = gate.is_stopped
+        if lost := gate.note_presses(presses, self._rights, trio.current_time()):
+            keys, clicks = lost[Right.KEYBOARD], lost[Right.MOUSE]
+            self._audit("input_lost", node=self.node.hex(), reason=LOST, keys=keys, clicks=clicks)
+        self._attach_devices()
+        if gate.is_stopped != was_stopped and self._rights:
+            self.enqueue(SharingMessageKind.RIGHTS, self._status)
+
+    async def _watch_presses(self) -> None:
+        while True:
+            await self._check_presses()
+            await trio.sleep(WATCH_S)
+
     async def _relay(self) -> None:
         await self._wait_until_allowed()
         self._server.check_free(self.node)  # another guest may have been admitted while this one waited
-        self._server.guest = self.node
+        if self._server.guest != self.node:
+            self._server.guest, self._server.gate = self.node, RdpGate()
         async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
             self._begun.set()
-            self._server.allow(self._rights)
+            self._server.gate.connect(trio.current_time())
+            self._attach_devices()
             try:
                 async with bare_nursery() as nursery:
                     nursery.start_soon(self._pass_on)
+                    nursery.start_soon(self._watch_presses)
                     nursery.start_soon(self._take_copies)
                     nursery.start_soon(
                         self._server.clipboard.watch, lambda: Right.PASTE in self._rights, partial(self._paste, nursery)

@@ -105,7 +105,7 @@ class SharingHost:
             desktop,
             files=self._files,
             identity=context.identity,
-            admit_rdp=partial(rdp.admit, partial(handle_message, desktop), may_see_rdp) if rdp else None,
+            admit_rdp=partial(rdp.admit, partial(handle_message, desktop), desktop.audit, may_see_rdp) if rdp else None,
             keep_participants=partial(save_participants, folder),
             mark_link_guest=self._mark_link_guest,
             on_refused=on_refused,

@@ -1,319 +1,297 @@
-"""The interface for input injection: it delivers a guest's input in order, and only while it is allowed.
+"""Decides whether a guest's next input event is applied, waits, or is lost. It does no I/O and reads no clock.
 
-Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a change of the keymap
-waits for a program to read earlier keys. A thread then delivers them, so that the caller is not held up.
-`node.sharing.input.devices` chooses the implementation.
+The desktop applies a prefix of what each guest did: in order, once, and within AGE_MAX_S. After a loss it applies
+nothing more of that guest's input until the guest continues. `node.sharing.connections.guest_input` carries out the
+decisions.
 """
 
-import threading
-import time
-from abc import ABC, abstractmethod
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, takewhile
-from typing import Any, ClassVar, Final, NamedTuple
+from collections import OrderedDict
+from collections.abc import Mapping
+from math import dist, inf
+from typing import Final, NamedTuple
 
-from Xlib import XK, error
-
-from node.sharing.input import keysyms
+from node.sharing.clipboards.clipboard import TEXT_BYTES_MAX
+from node.sharing.input.events import DesktopState, InputEvent
+from node.sharing.input.input_stream import BREAK, FETCH, RESUME_S, SETTLE, InputStream, Stamp, UnnumberedStream
 from pipeline.proofs.rights import Right
-from pipeline.sources.activity.audit_buffer import key_class
-from pipeline.sources.x11.display import NoDisplayError
-from pipeline.sources.x11.monitors import Monitor
 
-STEPS_MAX: Final = 20
-"""Maximum wheel steps in one event."""
-BUTTONS_MAX: Final = 9
-WAITING_MAX: Final = 300_000
-"""Maximum events in the queue, which is more than the longest message contains."""
-BUSY_MAX_S: Final = 60.0
-"""How long keys wait for a program that is not reading them."""
-RETRY_S: Final = 0.02
-LOOKAHEAD: Final = 500
-"""The number of upcoming keys that one keymap change provides for."""
+AGE_MAX_S: Final = 20.0
+"""The time from the frame that a guest saw to the moment at which the guest's input is applied."""
+UPLOAD_AGE_MAX_S: Final = 120.0
+"""The same for input that has waited for the upload of a pasted image or of pasted files."""
+LATE_S: Final = 2.0
+"""Older input was held up: even a still desktop sends a frame every 500 ms."""
+REACTION_S: Final = 3.0
+"""A change of focus this soon after a guest's click or command key is taken to be its effect."""
+OLDER_VIEWER_GAP_S: Final = 3.0
+"""Viewers up to release 0.4.0 discard the keys of a longer gap."""
+DOUBLE_CLICK_S: Final = 0.3
+SPLIT_CLICK_S: Final = 0.4
+"""GTK and Qt take presses that are further apart for single clicks."""
+SEPARATE_CLICKS_S: Final = 1.0
+"""Presses this far apart are single clicks with any usual setting."""
+NEAR_PIXELS: Final = 8
 
-OWNER_MOVED_ON: Final = "the owner switched to another window while they were waiting"
-NOT_RESPONDING: Final = "the program is not responding, or the owner's keyboard layout has no spare key for them"
-TOO_MANY: Final = "too many were already waiting"
-NOT_ALLOWED: Final = "keyboard access was interrupted while they were waiting"
+TOO_OLD: Final = f"it was held up for more than {AGE_MAX_S:.0f} seconds"
+OWNER_MOVED_ON: Final = "the owner clicked or switched windows meanwhile"
+OWNER_TOOK_OVER: Final = "the owner used the desktop during a drag"
+OTHER_GUEST: Final = "another guest was using the desktop"
+FOCUS_MOVED: Final = "another window became active while it was held up"
+INTERRUPTED: Final = "input was blocked meanwhile"
 NO_VIDEO: Final = "there was no live video of the desktop"
+NO_KEY: Final = "no key can type one of the characters"
+SPLIT_CLICK: Final = "a delay split a double click"
+NOT_ON_CLIPBOARD: Final = "what was pasted did not reach the desktop's clipboard"
+TOO_LONG: Final = f"the clipboard accepts up to {TEXT_BYTES_MAX // 1000} kB of text"
 
 
-class LostKeys(NamedTuple):
-    """The keys that were accepted but could not be typed."""
+class Apply(NamedTuple):
+    """Apply an event, and then call `InputQueue.note_applied`."""
 
-    total: int = 0
-    """The number lost since the session started."""
-    reason: str = ""
-    """The reason for the most recent loss."""
-
-
-class _Event(NamedTuple):
-    kind: str
-    values: tuple[Any, ...]
-    allowed: Callable[[Right], bool]
-
-    @property
-    def right(self) -> Right:
-        return Right.KEYBOARD if self.kind == "k" else Right.MOUSE
+    event: InputEvent
+    is_queued: bool = True
+    """False for a movement that only returns the pointer to where the guest had it."""
 
 
-InputCounter = Callable[..., None]
-"""`AuditBuffer.count` of an audit trail that cannot observe keys and buttons itself, as on Wayland."""
+class Lose(NamedTuple):
+    """Close the stream's epoch, and cancel its drag."""
+
+    reason: str
 
 
-def ignore_input(*_event: object, **_options: object) -> None:
-    """Count nothing."""
+class _Press(NamedTuple):
+    button: int
+    position: tuple[int, ...]
+    made_at: float
+    applied_at: float
+    is_first: bool
 
 
-class InputInjector(ABC):
-    """Injects input into one desktop. Its methods are thread-safe, and block briefly."""
+class InputQueue:
+    """What the input of all guests has in common: one pointer, one focus, and what has happened to them."""
 
-    needs_video: ClassVar[bool] = False
-    """Whether the video can freeze while input still arrives, so that not even a movement may pass during a gap."""
+    def __init__(self) -> None:
+        self.dragging: InputStream | None = None
+        """The stream that holds a button down."""
+        self._buttons = set[int]()
+        self._cancelled = dict[InputStream, str]()
+        self._pointer: InputEvent | None = None
+        self._press: _Press | None = None
+        self._frames = OrderedDict[int, float]()
+        self._state = DesktopState()
+        self._has_gap = self._is_blocked = False
+        self._actor: InputStream | None = None
+        self._acted_at = self._commanded_at = self._observed_at = -inf
+        self._owner_acted_at = self._focus_moved_at = self._unblocked_at = -inf
+        self._outage = (-inf, -inf)
+        """The start and the end of the last time in which older viewers discarded input without telling the desktop."""
 
-    def __init__(self, count: InputCounter = ignore_input) -> None:
-        self._lock = threading.RLock()
-        self._waiting = deque[_Event]()
-        self._worker: threading.Thread | None = None
-        self._pressed = set[int]()
-        self._busy_since: float | None = None
-        self._aimed_at: int | None = None
-        """The window that had the focus when keys began to wait for the owner."""
-        self.lost_keys = LostKeys()
-        self._count = count
+    # ------------------------------------------------------------------ what happens on the desktop
 
-    @property
-    def owner_is_active(self) -> bool:
-        """Whether the owner is using the desktop's own mouse or keyboard. Does not block."""
-        return False
+    def note_frame(self, number: int, now: float) -> None:
+        """Remember when a frame was recorded."""
+        previous = self._frames.get(number - 1, now)
+        if now - previous > OLDER_VIEWER_GAP_S:
+            self._outage = previous, now
+        self._frames[number] = now
+        while now - next(iter(self._frames.values())) > UPLOAD_AGE_MAX_S:
+            self._frames.popitem(last=False)
 
-    @property
-    def keys_are_waiting(self) -> bool:
-        """Whether input is being held back for the owner or for a busy program. Does not block."""
-        return self._worker is not None
+    def frame_time(self, number: int) -> float:
+        """Return when a frame was recorded, or minus infinity if that is too long ago."""
+        return self._frames.get(number, -inf)
 
-    def inject(self, done: Sequence[Any], allowed: Callable[[Right], bool]) -> None:
-        """Deliver a list of input events, ignoring malformed ones.
+    def note_recording(self, now: float, *, has_gap: bool, is_blocked: bool) -> None:
+        """Note whether input must wait for the video, and whether a pause or a question blocks it."""
+        if is_blocked and not self._is_blocked:
+            self._outage = now, now
+        elif self._is_blocked and not is_blocked:
+            self._outage, self._unblocked_at = (self._outage[0], now), now
+        self._has_gap, self._is_blocked = has_gap, is_blocked
 
-            [m, x, y]                        move the mouse
-            [b, number, is down, modifiers]  press or release a button
-            [w, steps, steps]                turn the wheel; down and right are positive
-            [t, text]                        type characters
-            [k, key, modifiers]              one stroke of a shortcut, or of a key that types no character
+    def observe(self, state: DesktopState, now: float) -> None:
+        """Note the desktop's state, and who has changed it."""
+        before = state if self._observed_at == -inf else self._state
+        has_switched = state.focus != before.focus
+        was_owner = state.owner_is_active or before.owner_is_active
+        if state.owner_clicks != before.owner_clicks or (has_switched and was_owner):
+            self._owner_acted_at = now
+        elif has_switched and self._observed_at > self._commanded_at + REACTION_S:
+            self._focus_moved_at = now
+        if not state.is_settled:
+            self._commanded_at = now
+        if was_owner:
+            self._pointer = None
+        self._state, self._observed_at = state, now
 
-        `allowed` is called immediately before each event is delivered, which may be after this method has returned.
-        """
-        with self._lock:
-            events = (_Event(kind, values, allowed) for kind, values in _parse(done))
-            if not self._is_visible():
-                self._lose(events, NO_VIDEO)
-                return
-            for event in events:
-                if self._worker and not allowed(event.right):  # must not be delivered if the right is granted later
-                    continue
-                if event.kind == "m" and self._waiting and self._waiting[-1].kind == "m":
-                    self._waiting.pop()
-                if event.right == Right.MOUSE and self.owner_is_active:
-                    self._release_buttons()  # the guest's drag must not continue with the owner's mouse
-                elif len(self._waiting) < WAITING_MAX:
-                    self._waiting.append(event)
-                else:
-                    self._lose([event], TOO_MANY)
-                if event.right == Right.MOUSE and not self._worker:  # every point of a drawn line counts
-                    self._deliver()
-            if not self._worker:
-                self._deliver()
-            self._sync()
+    def note_applied(self, stream: InputStream, step: Apply, now: float) -> None:
+        """Note that the desktop has applied an event."""
+        event = step.event
+        if event.kind == "m":
+            self._pointer = event
+        elif event is not FETCH:
+            self._actor, self._acted_at = stream, now
+        if event.kind == "b" or event.is_command_key:
+            self._commanded_at = now
+        if event.kind == "b":
+            self._note_button(stream, event, now)
+        elif event.kind == "k":
+            self._press = None
+        if step.is_queued:
+            stream.advance()
 
-    def release(self) -> None:
-        """Release the pressed mouse buttons, and drop the queued mouse input."""
-        with self._lock:
-            self._waiting = deque(event for event in self._waiting if event.right == Right.KEYBOARD)
-            self._release_buttons()
-            self._sync()
+    def cancel_drag(self, reason: str = "") -> None:
+        """Note that the buttons are released. With a reason, the next step of the stream that held them is a loss."""
+        if self.dragging and reason:
+            self._cancelled[self.dragging] = reason
+        self._buttons.clear()
+        self.dragging = self._pointer = self._press = None
 
-    def discard(self) -> None:
-        """Drop all queued guest input."""
-        with self._lock:
-            self._lose_all(NOT_ALLOWED)
+    def is_pending(self, stream: InputStream) -> bool:
+        """Return whether a stream can have a next step without further input."""
+        is_settling = stream is self._actor and not self._state.is_settled
+        return bool(stream.waiting) or is_settling or stream is self.dragging or stream in self._cancelled
 
-    @abstractmethod
-    def monitors(self) -> list[Monitor]:
-        """List the monitors in the shared picture, or none if a single monitor is shared."""
+    def may_have_hole(self, stream: UnnumberedStream, now: float) -> bool:
+        """Return whether an older viewer's guest has typed through an outage, so that the line may lack its middle."""
+        start, end = self._outage
+        return start - LATE_S <= stream.typed_at < end and now < end + RESUME_S
 
-    @abstractmethod
-    def close(self) -> None:
-        """Drop pending input, release the buttons, and leave the desktop as it was."""
+    # ------------------------------------------------------------------ the decision
 
-    def _deliver(self) -> None:
-        """Inject queued events in order, stopping at the first that cannot be injected yet."""
-        while self._waiting:
-            event = self._waiting[0]
-            if self.needs_video and not self._is_visible():
-                self._lose_all(NO_VIDEO)
+    def next_step(self, stream: InputStream, refusals: Mapping[Right, str], now: float) -> Apply | Lose | None:
+        """Return what to do about a stream's input, or None to wait. `refusals` is empty for each usable right."""
+        if reason := self._cancelled.pop(stream, "") or self._drag_obstacle(stream, refusals):
+            return Lose(reason)
+        while stream.waiting:
+            event, stamp = stream.waiting[0]
+            refusal = stamp.refusals[event.right] or refusals[event.right]
+            if event is BREAK:
+                return Lose(stream.missing)
+            if event is FETCH:
+                return Apply(event)
+            if self._is_dispensable(stream, refusal, now):
+                stream.advance()
+            elif event is SETTLE:
                 break
-            if not event.allowed(event.right):
-                self._lose([event] if self._worker else [], NOT_ALLOWED)
-            elif event.right == Right.MOUSE:
-                self._move(event)
-            elif self.owner_is_active:
-                self._aimed_at = self._focus() if self._aimed_at is None else self._aimed_at
-                self._busy_since = None
-                return self._defer()
-            elif self._aimed_at is not None:
-                if self._aimed_at != self._focus():
-                    self._lose_all(OWNER_MOVED_ON)
-                self._aimed_at = None
-                continue
-            elif not self._stroke(*event.values):
-                if not self._make_room(event):
-                    return self._defer()
-                continue  # changing the keymap takes a while, so the right is checked again
+            elif self._is_hover(stream, event):
+                stream.has_moved = False
+                return Apply(event)
+            elif reason := refusal or _defect(stream, event) or self._obstacle(stream, stamp, now):
+                return Lose(reason)
+            elif event.kind == "u" or (event.kind == "p" and event.values[1]):
+                stream.advance()
+            elif self._must_wait(stream, now):
+                break
             else:
-                keysym, modifiers = event.values
-                self._count("key", key_class(keysym), held=bool(set(modifiers) - {"s"}))
-            self._waiting.popleft()
-            self._busy_since = None
-        self._busy_since = self._aimed_at = None
+                return self._aimed(stream, now)
+        return None if refusals[Right.MOUSE] else self._wake_screen(stream)
+
+    def has_expired(self, stream: InputStream, now: float) -> bool:
+        """Return whether the first waiting event is too old to be applied."""
+        event, stamp = stream.waiting[0]
+        follows_upload = event.kind == "u" or stamp.seen_at < stream.uploaded_at > now - AGE_MAX_S
+        return now - stamp.seen_at > (UPLOAD_AGE_MAX_S if follows_upload else AGE_MAX_S)
+
+    def _drag_obstacle(self, stream: InputStream, refusals: Mapping[Right, str]) -> str:
+        if stream is not self.dragging:
+            return ""
+        return refusals[Right.MOUSE] or (OWNER_TOOK_OVER if self._state.owner_is_active else "")
+
+    def _is_hover(self, stream: InputStream, event: InputEvent) -> bool:
+        return event.kind == "m" and stream is not self.dragging
+
+    def _is_dispensable(self, stream: InputStream, refusal: str, now: float) -> bool:
+        """Return whether the first waiting event is passed over, which loses nothing."""
+        event, stamp = stream.waiting[0]
+        if event is SETTLE:
+            return self._state.is_settled or self.has_expired(stream, now)
+        if self._is_hover(stream, event):
+            return (
+                bool(refusal) or self._is_taken(stream) or not self._state.is_visible or self.has_expired(stream, now)
+            )
+        if event.kind == "b" and not event.values[1]:
+            return stream is not self.dragging or event.values[0] not in self._buttons
+        return event.right in stamp.waived
+
+    def _is_taken(self, stream: InputStream) -> bool:
+        return self._state.owner_is_active or self.dragging not in {None, stream}
+
+    def _obstacle(self, stream: InputStream, stamp: Stamp, now: float) -> str:
+        """Return why the desktop is no longer the one that the input was meant for; empty if it is."""
+        if not self._state.is_visible:
+            return NO_VIDEO
+        if self.has_expired(stream, now):
+            return TOO_OLD
+        if stamp.seen_at < self._owner_acted_at:
+            return OWNER_MOVED_ON
+        if stamp.seen_at < self._acted_at and stream is not self._actor:
+            return OTHER_GUEST
+        is_late = now - stamp.seen_at > LATE_S + stream.round_trip
+        if stamp.seen_at < self._focus_moved_at and is_late:
+            return FOCUS_MOVED
+        return INTERRUPTED if stamp.seen_at < self._unblocked_at else ""
+
+    def _must_wait(self, stream: InputStream, now: float) -> bool:
+        event = stream.waiting[0][0]
+        if self._has_gap or self._is_taken(stream):
+            return True
+        interval = self._click_interval(stream)
+        if self._press and interval is not None:
+            if interval <= DOUBLE_CLICK_S:
+                return False
+            if now < self._press.applied_at + min(interval, SEPARATE_CLICKS_S):
+                return True
+        return not self._state.is_settled and (event.is_press or event.right is not Right.MOUSE)
+
+    def _aimed(self, stream: InputStream, now: float) -> Apply | Lose:
+        """Return the step for an event that is due, which first needs the pointer to be where the guest had it."""
+        event = stream.waiting[0][0]
+        if event.kind in {"b", "w"} and stream.aim and stream.aim != self._pointer:
+            return Apply(stream.aim, is_queued=False)
+        press = self._press
+        if press and press.is_first and self._repeats_click(stream) and now - press.applied_at > SPLIT_CLICK_S:
+            return Lose(SPLIT_CLICK)  # to repair it, the first click would have to be applied twice
+        return Apply(event)
+
+    def _wake_screen(self, stream: InputStream) -> Apply | None:
+        """Let a movement wake a blanked screen, although it is behind input that waits for the video."""
+        has_moved, stream.has_moved = stream.has_moved, False
+        if has_moved and stream.aim and self._has_gap and not self._is_taken(stream):
+            return Apply(stream.aim, is_queued=False)
         return None
 
-    def _defer(self) -> None:
-        if self._worker is None:
-            self._worker = threading.Thread(target=self._retry, name="guest input", daemon=True)
-            self._worker.start()
+    # ------------------------------------------------------------------ clicks
 
-    def _retry(self) -> None:
-        while True:
-            time.sleep(RETRY_S)
-            with self._lock:
-                try:
-                    if self._waiting:
-                        self._deliver()
-                        self._sync()
-                except (
-                    error.ConnectionClosedError,
-                    OSError,
-                    NoDisplayError,
-                ):  # the next call to inject input raises it again
-                    self._waiting.clear()
-                if not self._waiting:
-                    self._worker = self._busy_since = self._aimed_at = None
-                    return
+    def _click_interval(self, stream: InputStream) -> float | None:
+        """Return how long after the last press the guest made the waiting one, if both could form a double click."""
+        (event, stamp), press = stream.waiting[0], self._press
+        if not (event.is_press and press and stream.aim and stream is self._actor) or stamp.made_at is None:
+            return None
+        is_same = event.values[0] == press.button and dist(stream.aim.values, press.position) <= NEAR_PIXELS
+        return stamp.made_at - press.made_at if is_same else None
 
-    def _make_room(self, event: _Event) -> bool:
-        """Map a keysym that the layout is missing to an unused key, or drop it. Return False to retry later."""
-        self._busy_since = self._busy_since or time.monotonic()
-        waited = time.monotonic() - self._busy_since
-        keysym, modifiers = event.values
-        coming = (later.values[0] for later in islice(self._waiting, 1, LOOKAHEAD) if later.kind == "k")
-        if waited > BUSY_MAX_S:
-            self._lose_all(NOT_RESPONDING)
-            self._give_up()
-            return True
-        return self._borrow(keysym, modifiers, coming)
+    def _repeats_click(self, stream: InputStream) -> bool:
+        interval = self._click_interval(stream)
+        return interval is not None and interval <= DOUBLE_CLICK_S
 
-    def _move(self, event: _Event) -> None:
-        if self.owner_is_active:
-            self._release_buttons()
-        elif event.kind == "m":
-            self._point(*event.values)
-        elif event.kind == "w":
-            down, right = event.values
-            self._roll(down, right)
-            for number in wheel_buttons(down, right):
-                self._count("button", str(number))
-        else:
-            number, is_down, modifiers = event.values
-            self._click(number, modifiers, down=is_down)
-            if is_down:
-                self._count("button", str(number))
-
-    def _release_buttons(self) -> None:
-        for number in tuple(self._pressed):
-            self._click(number, "", down=False)
-
-    def _click(self, number: int, modifiers: str, *, down: bool) -> None:
-        if down or number in self._pressed:
-            self._button(number, modifiers, down=down)
-            (self._pressed.add if down else self._pressed.discard)(number)
-
-    def _lose(self, events: Iterable[_Event], reason: str) -> None:
-        if count := sum(event.right == Right.KEYBOARD for event in events):
-            self.lost_keys = LostKeys(self.lost_keys.total + count, reason)
-
-    def _skip_key(self, reason: str) -> None:
-        """Drop the next key, and the queued input from the next Enter on, which would submit an incomplete line."""
-        lost = [self._waiting.popleft()]
-        kept = deque(takewhile(lambda event: event.kind != "k" or event.values[0] != XK.XK_Return, self._waiting))
-        lost += islice(self._waiting, len(kept), None)
-        self._waiting = kept
-        self._lose(lost, reason)
-        if len(lost) > 1:
-            self._release_buttons()
-
-    def _lose_all(self, reason: str) -> None:
-        self._lose(self._waiting, reason)
-        self._waiting.clear()
-        self._release_buttons()
-
-    @abstractmethod
-    def _is_visible(self) -> bool:
-        """Return whether the guest sees the screen as it is."""
-
-    @abstractmethod
-    def _stroke(self, keysym: int, modifiers: str) -> bool:
-        """Press and release a key, or return False if that is not possible with the current keymap."""
-
-    @abstractmethod
-    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Provide keys for a keysym and as many queued ones as fit, or `_skip_key`. Return False to retry later."""
-
-    def _give_up(self) -> None:  # noqa: B027 - optional
-        """Stop waiting for busy programs that no longer have the focus."""
-
-    def _focus(self) -> int:
-        """Return a number that identifies the window that receives keys, or 0 if that is unknown."""
-        return 0
-
-    @abstractmethod
-    def _point(self, x: int, y: int) -> None:
-        """Move the pointer to a position within the shared area of the screen."""
-
-    @abstractmethod
-    def _roll(self, down: int, right: int) -> None:
-        """Scroll with the mouse wheel."""
-
-    @abstractmethod
-    def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        """Press or release a button. Buttons 4 to 7 are steps of the wheel."""
-
-    @abstractmethod
-    def _sync(self) -> None:
-        """Wait until the window system has received everything."""
+    def _note_button(self, stream: InputStream, event: InputEvent, now: float) -> None:
+        button, is_down, _ = event.values
+        (self._buttons.add if is_down else self._buttons.discard)(button)
+        self.dragging = stream if self._buttons else None
+        made_at = stream.waiting[0][1].made_at
+        if event.is_press and stream.aim and made_at is not None:
+            self._press = _Press(button, stream.aim.values, made_at, now, is_first=not self._repeats_click(stream))
 
 
-def wheel_buttons(down: int, right: int) -> list[int]:
-    """Return X's button for each step of the wheel."""
-    return [5 if down > 0 else 4] * abs(down) + [7 if right > 0 else 6] * abs(right)
-
-
-def _parse(done: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """Yield the single input events in a guest's message. Text is split into keystrokes."""
-    for action in done:
-        match action:
-            case ["m", int(x), int(y)]:
-                yield "m", (x, y)
-            case ["b", int(number), bool(down), str(modifiers)] if 1 <= number <= BUTTONS_MAX:
-                yield "b", (number, down, modifiers)
-            case ["w", int(down), int(right)]:
-                yield "w", tuple(max(-STEPS_MAX, min(steps, STEPS_MAX)) for steps in (down, right))
-            case ["t", str(text)]:
-                typed = map(keysyms.of_character, text.replace("\r\n", "\n"))
-                yield from (("k", (keysym, "")) for keysym in typed if keysym)
-            case ["k", str(name), str(modifiers)]:
-                known = "".join(letter for letter in "casm" if letter in modifiers)
-                if keysym := keysyms.of_key(name, known):
-                    yield "k", (keysym, known)
-            case _:
-                pass
+def _defect(stream: InputStream, event: InputEvent) -> str:
+    """Return why no desktop could apply an event; empty if one could."""
+    match event:
+        case "k", (0, _):
+            return NO_KEY
+        case "u", (has_succeeded,) if stream.is_upload_refused or not has_succeeded:
+            return NOT_ON_CLIPBOARD
+        case "p", (text, _) if len((stream.pasted + text).encode()) > TEXT_BYTES_MAX:
+            return TOO_LONG
+        case _:
+            return ""

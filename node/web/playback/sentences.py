@@ -59,6 +59,7 @@ class Sentences:
             "ended": self._shut_out,
             "guest": self._joined,
             "point": lambda event: self._("{guest} pointed at the screen", guest=self._who(event)),
+            "input_lost": self._input_lost,
             "left": lambda event: self._("{guest} left", guest=self._who(event)),
             "name": self._named,
             "chat": self._chat,
@@ -120,6 +121,9 @@ class Sentences:
         if lasted < 2_000:
             return presses
         return self._("{presses} in {length}", presses=presses, length=self._locale.length(lasted))
+
+    def _input_lost(self, event: Event) -> str:
+        return _because(self._("Input from {guest} was discarded", guest=self._who(event)), event)
 
     def _focus(self, event: Event) -> str:
         if not event["class"] and not event.get("title"):

@@ -34,7 +34,7 @@ _KINDS: Final[dict[Topic, tuple[str, ...]]] = {
     "rights": ("ask", "allow", "deny"),
     "transfers": ("upload", "download", "refused", "paste", "copy"),
     "applications": ("focus", "clipboard", "program", "file"),
-    "input": (INPUT,),
+    "input": (INPUT, "input_lost"),
     "gaps": ("gap", "pause", "resume", "dropped", "breach", "clock", "rate", UNREADABLE),
     "receipts": ("seen", "received"),
 }

@@ -112,7 +112,7 @@ class World:
         self.model = Model(self.guests, policy, trio.current_time, asks=asks)
         self.stage = DesktopHarness(nursery, policy=policy, asks=asks)
         self.desktop, self.trail, devices = self.stage.desk, self.stage.trail, self.stage.devices
-        devices.inject, devices.put, devices.offer, devices.watch = self._inject, self._put, self._offer, self._watch
+        devices.apply, devices.put, devices.offer, devices.watch = self._apply, self._put, self._offer, self._watch
         self.stage.now = 0
         self.desktop.point = self._point
         files = SharedFiles(folder, self.desktop)
@@ -182,11 +182,10 @@ class World:
             self.expected[wire.guest.node.hex(), f"bytes of {wire.right}"] += size
             wire.at += size
 
-    def _inject(self, events, may):
-        for kind, number in events:
-            if may(right := "keyboard" if kind == "t" else "mouse"):
-                self._pass(self.guests[number], right)
-                self.injected.append(right)
+    def _apply(self, event, _coming):
+        self._pass(self.guests[event.values[0] - ord("0")], event.right)
+        self.injected.append(event.right)
+        return True
 
     def _point(self, node, position):
         if position:
@@ -201,9 +200,11 @@ class World:
         self._pass(guest, "paste")
         self.model.spend(guest, "paste")
         self.expected[guest.node.hex(), "pasted texts"] += 1
+        return True
 
     async def _offer(self, content):
         assert content == {PICTURE: UPLOAD}
+        return True
 
     async def _watch(self, may_leave, copied, pictured, *_):
         self.may_leave, self.copied, self.pictured = may_leave, copied, pictured
@@ -342,7 +343,8 @@ class World:
     @step(4, GUEST)
     async def use_input(self, number):
         self.injected.clear()
-        self._write(number, Kind.INPUT, [["t", number], ["m", number]])
+        entry = {"stream": f"page {next(self.numbers)}", "epoch": 0, "n": 1, "at": 0, "seen": 0}
+        self._write(number, Kind.INPUT, entry | {"do": [["m", ord(str(number)), 0], ["t", str(number)]]})
         self._write(number, Kind.POINT, {"x": 1, "y": 1})
         self._write(number, Kind.CHAT, b"line %d" % next(self.numbers))
         await wait_all_tasks_blocked()

@@ -2,7 +2,7 @@
 
 import json
 import random
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, cast
 
@@ -17,13 +17,14 @@ from node.sharing.clipboards.clipboard import Clipboard
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.host.desktop import SharedDesktop
-from node.sharing.input.input_queue import InputInjector, LostKeys
+from node.sharing.input.injector import InputInjector
+from node.sharing.input.input_stream import RESUME_S
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
 from pipeline.proofs.rights import RIGHT_NAMES
-from pipeline.sources.x11.monitors import Monitor
 from pipeline.stream import Fragment, Stream
 from pipeline.video.boxes import frame, segment_header
+from tests.node.sharing.fake_devices import FakeDevices
 from tests.system.waiting import PATIENCE_S
 
 NETWORK = Network(bytes(32))
@@ -58,40 +59,6 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
         return act()
 
     monkeypatch.setattr(SharedDesktop, "_in_input_thread", by_hand)
-
-
-class FakeDevices:
-    """A fake input injector, clipboard and capture that records its calls."""
-
-    copies, owner_is_active, lost_keys = 0, False, LostKeys()
-    needs_video = False
-
-    def __init__(self) -> None:
-        self.done, self.released, self.keys, self.fps = list[Any](), 0, 0, list[int]()
-
-    def inject(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
-        self.done += [one for one in done if allowed("keyboard" if one[0] in "tk" else "mouse")]
-
-    def monitors(self) -> list[Monitor]:
-        return [Monitor("left", 0, 0, 64, 48, True)]
-
-    def release(self) -> None:
-        self.released += 1
-
-    async def put(self, text: str) -> None:
-        self.done.append(text)
-
-    async def wait_until_pasted(self) -> None:
-        self.done.append("waited")
-
-    def keyframe(self) -> None:
-        self.keys += 1
-
-    def pace(self, fps: int) -> None:
-        self.fps.append(fps)
-
-    def fit_link(self, rate: float) -> None:
-        self.rate = rate
 
 
 class DesktopHarness:
@@ -202,18 +169,20 @@ async def test_guest_input_is_injected_only_while_allowed() -> None:
             await trio.testing.wait_all_tasks_blocked()
         stage.desk.allow("keyboard")
         await guest.send(SharingMessageKind.INPUT, [["t", "yes"], ["m", 1, 2]])
-        while not stage.devices.done:
+        while len(stage.devices.done) < 3:
             await trio.sleep(0.001)
         stage.desk.allow("keyboard", yes=False)
         await guest.send(SharingMessageKind.INPUT, [["t", "no more"]])
+        while stage.trail[-1][0] != "input_lost":
+            await trio.sleep(0.001)
         await guest.stream.aclose()
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
-        assert stage.devices.done == [["t", "yes"]]
-        assert [kind for kind, _ in stage.trail] == ["arrive", "guest", "ask", "allow", "deny", "left"]
+        assert stage.devices.done == [["t", letter] for letter in "yes"]
+        assert [kind for kind, _ in stage.trail] == ["arrive", "guest", "ask", "allow", "deny", "input_lost", "left"]
 
 
-async def test_clipboard_text_is_transferred_only_while_allowed() -> None:
+async def test_clipboard_text_is_transferred_only_while_allowed(at_once, autojump_clock) -> None:
     async with desktop_harness() as stage:
         guest, observer = stage.connect(KEYS[0]), stage.connect(KEYS[1])
         await guest.join(stage.desk.invite(1_000)[0])
@@ -225,6 +194,7 @@ async def test_clipboard_text_is_transferred_only_while_allowed() -> None:
             (guest, "für dort"),
         ):
             await one.send(SharingMessageKind.PASTE, text.encode())
+            await trio.sleep(RESUME_S + 1)
             if text == "not allowed":
                 await one.send(SharingMessageKind.ASK, b"paste")
                 while stage.trail[-1][0] != "ask":

@@ -8,8 +8,8 @@ from trio.testing import wait_all_tasks_blocked
 
 from node.exits import CheckFailedError
 from node.sharing.connections.guests import display_name
-from node.sharing.host.desktop import GAP_PATIENCE_S
-from node.sharing.input.input_queue import LostKeys
+from node.sharing.input.input_queue import AGE_MAX_S
+from node.sharing.input.input_stream import RESUME_S
 from node.sharing.protocol import DIALOG_S, SharingMessageKind
 from tests.node.sharing.test_desktop import KEYS, at_once, desktop_harness
 from tests.node.sharing.test_host_commands import Owner
@@ -29,15 +29,16 @@ async def guest_with_rights(stage):
 
 async def try_all_input(stage, guest, wait=0.0):
     """Type, move, click and paste; return what reached the desktop."""
+    await trio.sleep(RESUME_S)
     stage.devices.done.clear()
-    await guest.send(SharingMessageKind.INPUT, [["t", "a"], ["m", 1, 2], ["b", 1, True, ""]])
+    await guest.send(SharingMessageKind.INPUT, [["m", 1, 2], ["t", "a"], ["b", 1, True, ""], ["b", 1, False, ""]])
     await guest.send(SharingMessageKind.PASTE, b"pasted")
     await trio.sleep(wait)
     await wait_all_tasks_blocked()
     return [one[0] for one in stage.devices.done]
 
 
-EVERYTHING = ["t", "m", "b", "p"]
+EVERYTHING = ["m", "t", "b", "b", "p"]
 
 
 async def test_pause_suspends_all_rights_until_video_is_recorded_again(autojump_clock):
@@ -58,12 +59,12 @@ async def test_input_waits_in_short_gap_and_only_wakes_screen_in_long_gap(autoju
     async with desktop_harness() as stage:
         guest = await guest_with_rights(stage)
         stage.desk.set_recording_state(is_paused=False, missing="busy")
-        assert await try_all_input(stage, guest) == []
+        assert await try_all_input(stage, guest) == ["m"]
         stage.desk.set_recording_state(is_paused=False, missing="")
         await wait_all_tasks_blocked()
         assert [one[0] for one in stage.devices.done] == EVERYTHING
         stage.desk.set_recording_state(is_paused=False, missing="the screen is black")
-        assert await try_all_input(stage, guest, GAP_PATIENCE_S + 1) == ["m"]
+        assert await try_all_input(stage, guest, AGE_MAX_S + 1) == ["m"]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +94,7 @@ async def test_pending_confirmation_ends_on_denial_or_timeout(tmp_path, autojump
         guest, owner = await guest_with_rights(stage), Owner(stage, tmp_path)
         nursery.start_soon(owner.orders.confirmations.expire, owner.output.append)
         await owner.execute(do="allow", rights=["copy"], interactive=True)
-        assert await try_all_input(stage, guest, DIALOG_S - 2) == []
+        assert await try_all_input(stage, guest, DIALOG_S - RESUME_S - 2) == []
         await trio.sleep(4)
         assert ("nothing was granted" in owner.output[-1], await try_all_input(stage, guest)) == (True, EVERYTHING)
         await owner.execute(do="allow", rights=["copy"], interactive=True)
@@ -134,7 +135,6 @@ async def test_keys_wait_for_paste_and_guests_are_notified_of_owner_priority(aut
             await guest.send(SharingMessageKind.INPUT, [event])
         await wait_all_tasks_blocked()
         assert stage.devices.done == [["k", "v", "c"], "waited", ["t", "a"]]
-        stage.devices.owner_is_active, stage.devices.lost_keys = True, LostKeys(3, "busy")
-        result = json.loads(await guest.expect(SharingMessageKind.RIGHTS))
-        assert (result["owner_active"], result["lost_keys"]) == (True, {"total": 3, "reason": "busy"})
+        stage.devices.owner_is_active = True
+        assert json.loads(await guest.expect(SharingMessageKind.RIGHTS))["owner_active"]
         nursery.cancel_scope.cancel()

@@ -11,7 +11,7 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.sharing.clipboards.clipboard import Clipboard
 from node.sharing.host.desktop import SharedDesktop
-from node.sharing.input.input_queue import InputInjector
+from node.sharing.input.injector import InputInjector
 from node.sharing.policies.policy import UNRESTRICTED, PolicyViolationError
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
@@ -76,7 +76,7 @@ async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> N
             await guest.send(SharingMessageKind.PASTE, text)
         while "paste" in stage.desk.allowed:
             await trio.sleep(0.001)
-        assert stage.trail[-3:] == [
+        assert [line for line in stage.trail if line[0] != "input_lost"][-3:] == [
             ("allow", {"right": "mouse"}),
             ("paste", {"node": KEYS[0].public.hex(), "characters": 3}),
             ("deny", {"right": "paste", "spent": True}),

@@ -41,11 +41,12 @@ async def test_rdp_data_waits_for_admission_and_stops_during_a_gap(tmp_path):
         allowed = []
         clipboard = SimpleNamespace(watch=lambda *_: trio.sleep_forever(), put=put)
         server = SimpleNamespace(taken=trio.Lock(), door=door, allow=allowed.append, clipboard=clipboard)
+        server.guest, server.take_presses = b"", trio.sleep_forever
         server.check_free = partial(RdpServer.check_free, server)
         async with desktop_harness(asks=True) as stage:
             desk = stage.desk
             may_see = partial(desk.wait_until_allowed, channel=GuestChannel.RDP)
-            admit = partial(RdpServer.admit, server, partial(handle_message, desk), may_see)
+            admit = partial(RdpServer.admit, server, partial(handle_message, desk), desk.audit, may_see)
             stage.entrance = lambda: Entrance(desk, admit_rdp=admit)
             guest = stage.connect(KEYS[0])
             assert (await guest.join(desk.invite(1_000)[0] + BY_RDP))["waiting"]

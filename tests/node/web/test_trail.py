@@ -51,6 +51,7 @@ SENTENCES = [
     ("admit", {"node": ANN, "level": "control"}, "The owner admitted Ann and chose control"),
     ("admit", {"node": ANN, "level": "full"}, "The owner admitted Ann and chose control with clipboard and files"),
     ("ended", {"node": ANN, "reason": "refused"}, "Ann was shut out with the message “refused”"),
+    ("input_lost", {"node": ANN, "reason": "late", "keys": 2, "clicks": 0}, "Input from Ann was discarded: late"),
     ("point", {"node": ANN}, "Ann pointed at the screen"),
     ("allow", {"node": ANN, "right": "mouse"}, "Ann was allowed to use the mouse"),
     ("allow", {"node": ANN, "right": "upload", "once": True}, "Ann was allowed to upload files once"),
