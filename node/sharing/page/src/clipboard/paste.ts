@@ -29,6 +29,8 @@ const IMAGE_PROGRESS: Progress = {
 
 /** The guest's clipboard at the last paste. */
 let lastSeen: string | null = null
+/** The version of the desktop's clipboard when the last paste had its turn. */
+let pastedVersion = 0
 /** The modifiers of a paste shortcut whose `paste` event is still to come. */
 let pasteKeys: string | null = null
 
@@ -75,11 +77,15 @@ function pendingPaste(paste: Paste): PendingPaste {
   let chosen: PasteOutcome | PendingPaste | undefined
   return (earlier) => {
     if (!chosen) {
-      const isCopied = desktopVersion !== version
       if (visit.isGap) return null // a gap hides the rights
-      if (awaitsCopy && !earlier.isSettled && !(isCopied && earlier.isApplied)) return null
+      const isCopied = desktopVersion > version
+      // A late report may be of a copy before the last paste, which a change of the guest's clipboard has followed.
+      const isCopyNewer = isCopied && desktopVersion > pastedVersion
+      if (awaitsCopy && !(isCopyNewer ? earlier.isApplied : earlier.isSettled)) return null
+      if (isCopied && !isCopyNewer && paste.isNewCopy) preferDesktop(false)
+      pastedVersion = desktopVersion
       // The desktop's copy may have replaced the guest's clipboard since, which is no sign of a newer copy here.
-      const meansCopy = isCopied && pastesDesktop() && (awaitsCopy || !paste.isNewCopy)
+      const meansCopy = isCopied && pastesDesktop()
       chosen = meansCopy && paste.held ? [["k", "v", paste.held]] : choosePaste(paste)
       sinceCopy.baseline ??= fingerprint(paste.text, paste.files)
     }

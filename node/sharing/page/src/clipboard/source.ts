@@ -29,7 +29,7 @@ let suspectedAt: number | null = null
 let copies: number | null = null
 /** Whether the guest may have copied on the desktop since the last paste, which the desktop's reports will settle. */
 let isCopyPossible = false
-/** How often the desktop's clipboard has become the newer one. */
+/** Grows whenever the desktop reports a copy. */
 export let desktopVersion = 0
 let middleClickAt = -Infinity
 
@@ -39,7 +39,6 @@ export function pastesDesktop(): boolean {
 
 export function preferDesktop(isPreferred: boolean): void {
   isDesktopNewer = isPreferred
-  desktopVersion += Number(isPreferred)
   suspectedAt = sinceCopy.baseline = null
   sinceCopy.hasLeft = false
   remember(location.pathname, isPreferred ? "desktop" : "guest")
@@ -55,16 +54,19 @@ export function takePossibleCopy(): boolean {
 
 function noteCopies(count: number | undefined): void {
   if (count === undefined) return
-  if (copies !== null && count !== copies) preferDesktop(true)
+  if (copies !== null && count !== copies) {
+    desktopVersion++
+    preferDesktop(true)
+  }
   copies = count
 }
 
 function suspectCopy(): void {
   isCopyPossible = offers("sequence") && copies !== null
+  sinceCopy.hasLeft = false
   if (isCopyPossible) return
   suspectedAt = performance.now()
   sinceCopy.baseline = null
-  sinceCopy.hasLeft = false
   showSource()
 }
 
@@ -113,6 +115,10 @@ export function setUpClipboardSource(): void {
     sinceCopy.hasLeft = true
   })
   // Chromium reports a copy in another window. With other browsers it shows only as a difference from the baseline.
-  navigator.clipboard?.addEventListener("clipboardchange", () => sinceCopy.hasLeft && preferDesktop(false))
+  navigator.clipboard?.addEventListener("clipboardchange", () => {
+    if (!sinceCopy.hasLeft) return
+    isCopyPossible = false
+    preferDesktop(false)
+  })
   onClick("clipboard", () => (may("paste") ? switchSource() : askToPaste()))
 }

@@ -7,9 +7,12 @@ import { commitComposition } from "./keyboard.ts"
 import { onMouse } from "./mouse.ts"
 import { onTouch } from "./touch.ts"
 
+let capturedId = 0
+
 function onPointer(event: PointerEvent): void {
   if (event.type === "pointerdown") {
-    canvas.setPointerCapture(event.pointerId)
+    capturedId = event.pointerId
+    canvas.setPointerCapture(capturedId)
     finishPaste()
     commitComposition()
   }
@@ -23,4 +26,6 @@ function onPointer(event: PointerEvent): void {
 export function setUpPointer(): void {
   for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"] as const)
     canvas.addEventListener(type, onPointer)
+  // Firefox misses the release of a button in a minimised window, and would give the canvas the next click anywhere.
+  addEventListener("blur", () => canvas.hasPointerCapture(capturedId) && canvas.releasePointerCapture(capturedId))
 }
