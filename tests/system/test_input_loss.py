@@ -1,0 +1,170 @@
+"""Stalls, losses and pastes, with real keys and clicks in a browser window and a real desktop behind the link."""
+
+from contextlib import asynccontextmanager, contextmanager
+
+import pytest
+import trio
+from PIL import Image
+
+from node.sharing.links.gateway_connections import GatewayConnection
+from tests.system.link_guest import LIVE, STANDARD, visiting
+from tests.system.waiting import within
+from tests.windowed import BROWSERS
+
+pytestmark = pytest.mark.system
+PRESS, RELEASE = ["b", 1, True, ""], ["b", 1, False, ""]
+PASTE_KEY = [["k", "v", "c"], "waited"]
+CAN_CONTINUE = "$('continue').getAttribute('aria-disabled') === 'false'"
+
+
+class Network:
+    """Holds back the bytes of the gateway's connections on request, and loses none."""
+
+    def __init__(self, monkeypatch):
+        self._flowing, self._only_uploads = trio.Event(), False
+        self._flowing.set()
+        receive, send = GatewayConnection.receive_some, GatewayConnection.send_all
+
+        async def receive_some(connection, most=None):
+            data = await receive(connection, most)
+            await self._carry(connection)
+            return data
+
+        async def send_all(connection, data):
+            await self._carry(connection)
+            await send(connection, data)
+
+        monkeypatch.setattr(GatewayConnection, "receive_some", receive_some)
+        monkeypatch.setattr(GatewayConnection, "send_all", send_all)
+
+    async def _carry(self, connection):
+        if not (self._flowing.is_set() or (self._only_uploads and connection.is_desktop)):
+            await self._flowing.wait()
+
+    @contextmanager
+    def stalled(self, *, only_uploads=False):
+        self._flowing, self._only_uploads = trio.Event(), only_uploads
+        yield
+        self._flowing.set()
+
+
+def keys(text):
+    return [["t", character] for character in text]
+
+
+async def expect(guest, *wanted):
+    """Check what the desktop has applied apart from movements, and return and forget all of it."""
+    done = guest.stage.devices.done
+    with within(lambda: f"the desktop has applied {done} instead of {wanted}"):
+        while len(applied := [action for action in done if action[0] != "m"]) < len(wanted):
+            await trio.sleep(0.05)
+    assert applied == [*wanted]
+    guest.stage.devices.done = []
+    return done
+
+
+async def copy(window, content, kind="UTF8_STRING"):
+    command = ["xclip", "-display", window.display, "-selection", "clipboard", "-t", kind]  # exits with the display
+    await trio.run_process(command, stdin=content)
+    await window.xdotool("sleep", 0.5)  # browsers are notified asynchronously
+
+
+@asynccontextmanager
+async def working(folder, kind):
+    async with visiting(folder, STANDARD, kind) as guest:
+        guest.stage.desk.allow("paste")
+        await guest.window.page.show(guest.stage.link().text())
+        await guest.agree()
+        await guest.window.click("canvas")
+        await expect(guest, PRESS, RELEASE)
+        yield guest
+
+
+async def check_stall_loses_nothing(guest, network):
+    window = guest.window
+    start, end = await window.locate("canvas", (100, 200)), await window.locate("canvas", (600, 200))
+    await window.xdotool("mousemove", *start, "mousedown", 1)
+    with network.stalled():
+        await window.until("$('banner').innerText.includes('stalled')")
+        await window.xdotool("mousemove", *end, "mouseup", 1, "type", "build/")
+    done = await expect(guest, PRESS, RELEASE, *keys("build/"))
+    assert done[done.index(RELEASE) - 1][1] == pytest.approx(600, abs=2)
+    await window.until("$('banner').hidden")
+
+
+async def check_only_continue_ends_a_loss(guest):
+    window, desk = guest.window, guest.stage.desk
+    desk.allow("keyboard", yes=False)
+    await window.xdotool("type", "secret")
+    await window.until(CAN_CONTINUE)
+    desk.allow("keyboard")
+    await window.until(f"{LIVE} && lucid.allowed.includes('keyboard')")
+    await window.xdotool("key", "Tab", "Return", "space", "Escape", "shift+Tab", "Return")
+    await window.click("canvas")
+    await window.until("$('loss').innerText.includes('12 keys and 1 click did not arrive')")
+    assert "secret" not in await window.until("document.body.innerText + JSON.stringify(lucid.inputLoss)")
+    await window.xdotool("key", "shift+F8", "keydown", "Return", "sleep", 1, "keyup", "Return", "type", "ok")
+    await expect(guest, *keys("ok"))
+    assert len(guest.events("input_lost")) == 1
+
+
+async def check_pastes_keep_their_place(guest, network, folder):
+    window, devices = guest.window, guest.stage.devices
+    await copy(window, b"new command")
+    await window.xdotool("key", "ctrl+c", "ctrl+v", "Return")
+    await expect(guest, ["k", "c", "c"], "new command", *PASTE_KEY, *keys("\n"))
+
+    Image.new("RGB", (8, 8)).save(folder / "image.png")
+    await copy(window, (folder / "image.png").read_bytes(), "image/png")
+    devices.offer = lambda content: devices.put(*content)
+    with network.stalled(only_uploads=True):
+        await window.xdotool("key", "ctrl+v", "Return")
+        await window.until("$('banner').innerText.includes('waiting for the desktop')")
+    await expect(guest, "image/png", *PASTE_KEY, *keys("\n"))
+
+    await copy(window, b"x" * 200_001)
+    await window.xdotool("key", "ctrl+v", "Return")
+    assert "send it as a file.\n1 key and 1 paste did not arrive" in await window.continue_input()
+
+    await copy(window, b"password")
+    with network.stalled():
+        await window.xdotool("key", "ctrl+c", "ctrl+v")
+        await window.until("lucid.heldInput >= 2")
+        await copy(window, b"newer")
+        await window.xdotool("key", "ctrl+c", "ctrl+v")
+        await window.until("lucid.heldInput >= 4")
+        devices.copies += 1
+    await expect(guest, ["k", "c", "c"], *PASTE_KEY, ["k", "c", "c"], "newer", *PASTE_KEY)
+
+
+async def check_minimising_cancels_a_drag(guest):
+    window = guest.window
+    await window.xdotool("mousemove", *await window.locate("canvas"), "mousedown", 1, "mousemove_relative", 90, 0)
+    await expect(guest, PRESS)
+    await window.xdotool("windowminimize", frame := await window.xdotool("getactivewindow"))
+    hidden_at = await window.until("document.hidden && lucid.newest")
+    await window.xdotool("mouseup", 1)
+    await window.until(f"lucid.newest > {hidden_at} + 2000")
+    await window.xdotool("windowactivate", "--sync", frame)
+    assert "1 drag did not arrive" in await window.continue_input()
+    await window.xdotool("type", "back")
+    await expect(guest, *keys("back"))
+
+
+async def check_click_commits_composed_text_first(guest):
+    await guest.window.page.devtools("Input.imeSetComposition", text="한", selectionStart=1, selectionEnd=1)
+    await guest.window.click("canvas")
+    await guest.window.xdotool("type", "a")
+    await expect(guest, *keys("한"), PRESS, RELEASE, *keys("a"))
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_desktop_applies_a_prefix_of_the_input_until_the_guest_continues(kind, tmp_path, monkeypatch):
+    network = Network(monkeypatch)
+    async with working(tmp_path, kind) as guest:
+        await check_stall_loses_nothing(guest, network)
+        await check_only_continue_ends_a_loss(guest)
+        await check_pastes_keep_their_place(guest, network, tmp_path)
+        if kind == "chromium":  # only its driver emulates an input method
+            await check_click_commits_composed_text_first(guest)
+        await check_minimising_cancels_a_drag(guest)
