@@ -52,10 +52,10 @@ class CommandTor:
         assert self._tor is not None
         return self._tor
 
-    async def connected(self, report: Callable[[str], None] = lambda _line: None, unreachable: str = "") -> Tor:
+    async def connected(self, report: Callable[[str], None] = lambda _line: None) -> Tor:
         """Return the tor once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
         tor = await self.start()
-        await wait_bootstrapped(tor, report, lambda: self._failure, unreachable)
+        await wait_bootstrapped(tor, report, lambda: self._failure)
         return tor
 
     async def exit_socks(self, report: Callable[[str], None] = lambda _line: None) -> Endpoint:

@@ -1,6 +1,6 @@
 """The calls that the listener serves on its own socket, in HOME/access.local."""
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from node.control.client import NoDaemonError, ask
 from node.control.declaration import DaemonCall, NoFields
@@ -14,6 +14,8 @@ class ListenerState(TypedDict):
     """Whether the vault no longer opens with the listener's passphrase."""
     published: bool
     """Whether the address is published."""
+    reachability: NotRequired[str]
+    """An `AddressState`. A listener that was started before an update has none."""
     problem: str
     """What tor is waiting for, or why it fails."""
     visits: dict[str, str]

@@ -179,6 +179,7 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
         async with bare_nursery() as outer:  # tor outlives the visits, so that guests learn why they end
             async with open_listener(home, passphrase, log, hidden) as listener, bare_nursery() as nursery:
                 publication = Publication(home, listener.port, listener.reports, log, outer)
+                listener.visits.on_drop = publication.request_probe
                 await nursery.start(_control(home, listener, publication, log).serve)
                 nursery.start_soon(_follow, listener, publication)
                 await anext(signals)
@@ -199,7 +200,8 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
         return {
             "locked": is_locked,
             "published": publication.is_published,
-            "problem": LOCKED if is_locked else listener.problem or publication.problem,
+            "reachability": publication.reachability.state.value,
+            "problem": LOCKED if is_locked else listener.problem or publication.reachability.problem,
             "visits": {visit.device.id: visit.session for visit in listener.visits.running},
             "desktops": listener.desktops.devices,
         }

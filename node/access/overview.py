@@ -3,13 +3,14 @@
 from base64 import b32encode
 from typing import TypedDict
 
-from node.access.calls import apply_changes
+from node.access.calls import ListenerState, apply_changes
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, device_state, load_record
 from node.appliance.access_units import ACCESS_UNIT
 from node.appliance.service import served_home
 from node.console import shell_word
 from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
+from node.tor.reachability import AddressState
 from pipeline.clock import wall_ms
 
 
@@ -40,6 +41,7 @@ class AccessOverview(TypedDict):
     running: bool
     at_boot: bool
     published: bool
+    reachability: str
     problem: str
     address: str | None
     client_auth: bool
@@ -74,11 +76,18 @@ def access_overview(home: Home) -> AccessOverview:
         running=listener is not None,
         at_boot=served_home(ACCESS_UNIT) == home.path.resolve(),
         published=listener is not None and listener["published"],
+        reachability=_reachability(listener),
         problem=listener["problem"] if listener else "",
         address=record.address if record else None,
         client_auth=bool(record and record.client_key),
         devices=[row(device) for device in (record.devices if record else ())],
     )
+
+
+def _reachability(listener: ListenerState | None) -> str:
+    if listener is None:
+        return AddressState.UNREACHABLE
+    return listener.get("reachability", AddressState.REACHABLE if listener["published"] else AddressState.CONNECTING)
 
 
 def client_key_text(key: bytes) -> str:

@@ -22,9 +22,10 @@ from node.net.http import NoHttp, send_request
 from node.net.nursery import bare_nursery
 from node.sharing.links.link import ACCESS_PATH, PORT
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX
-from node.tor.interface import OnionService, Tor, TorState
+from node.tor.interface import OnionService, Tor
 from node.tor.onion import onion_of, reader_key
 from node.tor.process import NoTorProcessError
+from node.tor.reachability import AddressState, Reachability, reachability_of
 from node.tor.socks import DIAL_S, DialFailedError
 
 RETRY_S: Final = 30.0
@@ -43,7 +44,7 @@ class Publication:
         self._wanted: OnionService | None = None
         self._changed = trio.Event()
         self.tor: Tor | None = None
-        self._progress = ""
+        self._startup = Reachability()
         nursery.start_soon(self._run)
 
     @property
@@ -52,13 +53,18 @@ class Publication:
         return bool(self.tor and self._wanted and onion_of(self._wanted.seed) in self.tor.status().onions)
 
     @property
-    def problem(self) -> str:
-        """What tor is waiting for, or why it fails."""
-        if self._wanted is None or self.tor is None:
-            return self._progress if self._wanted else ""
-        status = self.tor.status()
-        is_fine = status.state is TorState.UP or (status.state is TorState.PUBLISHING and self.is_published)
-        return "" if is_fine else f"tor: {status.reason or 'publishing the address'}"
+    def reachability(self) -> Reachability:
+        """Whether devices can reach the current address."""
+        if self._wanted is None:
+            return Reachability(AddressState.UNREACHABLE)
+        if self.tor is None:
+            return self._startup
+        return reachability_of(self.tor.status(), onion_of(self._wanted.seed))
+
+    def request_probe(self) -> None:
+        """Have tor probe the address soon, because a device has lost its connection."""
+        if self.tor and self._wanted:
+            self.tor.request_probe(onion_of(self._wanted.seed))
 
     def follow(self, record: AccessRecord | None) -> None:
         """Publish a record's address in place of any other. Without a record, tor is stopped."""
@@ -73,7 +79,7 @@ class Publication:
     async def probe(self) -> None:
         """Reach the gateway through Tor, as a device does. Raises UnavailableError."""
         if self.tor is None or self._wanted is None or not self.is_published:
-            raise UnavailableError(self.problem or "the address is not published")
+            raise UnavailableError(self.reachability.problem or "the address is not published")
         onion = onion_of(self._wanted.seed)
         try:
             with trio.fail_after(DIAL_S):
@@ -86,12 +92,12 @@ class Publication:
         while True:
             while self._wanted is None:
                 await self._wait_for_change()
-            self._progress = "tor: starting"
+            self._startup = Reachability(problem="tor: starting")
             try:
                 async with open_command_tor(self._home, self._home.config(), self._home.access_tor) as command_tor:
                     await self._serve(command_tor)
             except (CommandError, NoTorProcessError, OSError) as error:
-                self._progress = str(error)
+                self._startup = Reachability(AddressState.UNREACHABLE, str(error))
                 self._log.warning("access.tor_failed", reason=str(error))
                 await trio.sleep(RETRY_S)
             finally:
@@ -107,7 +113,8 @@ class Publication:
             nursery.cancel_scope.cancel()
 
     async def _publish(self, command_tor: CommandTor) -> None:
-        tor = self.tor = await command_tor.connected(self._note_progress)
+        tor = await command_tor.start()
+        self.tor = await command_tor.connected(lambda _progress: self._note_startup(tor))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._deliver_alerts, command_tor)
             while True:
@@ -125,8 +132,9 @@ class Publication:
         if service == self._wanted:
             self._log.info("access.published")
 
-    def _note_progress(self, message: str) -> None:
-        self._progress = message
+    def _note_startup(self, tor: Tor) -> None:
+        if self._wanted:
+            self._startup = reachability_of(tor.status(), onion_of(self._wanted.seed))
 
     async def _wait_for_change(self) -> None:
         await self._changed.wait()

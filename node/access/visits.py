@@ -38,7 +38,8 @@ _NO_START: Final = (
 class DeviceSession:
     """One visit. Whoever knows `token` is relayed to the session's gateway, which asks for `secret`."""
 
-    def __init__(self, device: AccessDevice, address: str) -> None:
+    def __init__(self, device: AccessDevice, address: str, on_drop: Callable[[], None]) -> None:
+        self._on_drop = on_drop
         self.device = device
         self.address = address
         self.token = secrets.token_hex(16)
@@ -73,6 +74,8 @@ class DeviceSession:
         finally:
             self._connections -= 1
             self._expect_guest()
+            if not self._connections and not self.ending:
+                self._on_drop()
 
     @contextmanager
     def relaying(self) -> Iterator[None]:
@@ -120,6 +123,8 @@ class Visits:
         """Each device's latest visit. One that has ended stays, so that a guest who reconnects learns why."""
         self._unsealed = set[DeviceSession]()
         self._closing = ""
+        self.on_drop: Callable[[], None] = lambda: None
+        """Called when a running visit loses its last connection."""
 
     @property
     def is_busy(self) -> bool:
@@ -151,7 +156,7 @@ class Visits:
             raise CheckFailedError(self._closing)
         if earlier := self._latest.get(device.id):
             earlier.end("this device has signed in again")
-        visit = self._latest[device.id] = DeviceSession(device, address)
+        visit = self._latest[device.id] = DeviceSession(device, address, self.on_drop)
         self._unsealed.add(visit)
         self._nursery.start_soon(self._run, visit)
         return visit

@@ -64,6 +64,8 @@ class DesktopRow(TypedDict):
     possible: NotRequired[Annotated[list[str], "The rights that the policy permits."]]
     refused: NotRequired[Annotated[dict[str, str], "The rights that this desktop cannot give, each with the reason."]]
     invitations: NotRequired[list[UnusedInvitation]]
+    reachability: NotRequired[Annotated[str, "If shared by link: `connecting`, `reachable` or `unreachable`."]]
+    problem: NotRequired[Annotated[str, "With `reachability`: tor's progress, an outage's cause, a warning, or empty."]]
     missing: NotRequired[Annotated[str, "Why no video is being recorded, or empty."]]
     paused: NotRequired[bool]
     sound: NotRequired[Annotated[bool, "Whether sound is recorded."]]

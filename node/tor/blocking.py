@@ -18,13 +18,10 @@ BOOTSTRAP_TIMEOUT_S: Final = 300.0
 FAILURE_CHECK_S: Final = 0.5
 
 
-async def wait_bootstrapped(
-    tor: Tor, report: Callable[[str], None], failure: Callable[[], str] = lambda: "", unreachable: str = ""
-) -> None:
+async def wait_bootstrapped(tor: Tor, report: Callable[[str], None], failure: Callable[[], str] = lambda: "") -> None:
     """Wait until tor has bootstrapped, passing progress to `report`. Raises UnavailableError.
 
-    `failure` returns the reason why tor's supervisor has given up, if it has. `unreachable` precedes each report
-    while tor cannot connect to its network.
+    `failure` returns the reason why tor's supervisor has given up, if it has.
     """
     deadline = trio.current_time() + BOOTSTRAP_TIMEOUT_S
     reported = (-1, False)
@@ -36,7 +33,7 @@ async def wait_bootstrapped(
             raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
         if not is_down and (news := (status.progress, status.is_unreachable)) != reported:
             reported = news
-            report(f"{unreachable if status.is_unreachable else ''}tor: {status.progress} %, {status.reason}")
+            report(f"tor: {status.progress} %, {status.reason}")
         with trio.move_on_after(FAILURE_CHECK_S):
             await tor.changed(status)
 

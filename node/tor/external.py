@@ -70,6 +70,9 @@ class ExternalTor:
     async def close_circuits(self, onion: Onion) -> None:
         """Do nothing, because that takes a control connection."""
 
+    def request_probe(self, onion: Onion) -> None:
+        """Do nothing, because this tor hosts neither links nor unattended access."""
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Raise NoControlPortError: the secret must be placed in that tor's ClientOnionAuthDir."""
         if len(secret) != 32:

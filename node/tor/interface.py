@@ -65,6 +65,10 @@ class TorStatus:
     """Our published onion services, sorted by address."""
     is_unreachable: bool = False
     """Whether tor is bootstrapping, and cannot connect to its network."""
+    outages: Mapping[Onion, str] = field(default_factory=dict, hash=False)
+    """Those of our onion services that clients cannot reach, each with the cause."""
+    clock_warning: str = ""
+    """Set while the clock is wrong, which may keep clients out although our own probes succeed."""
 
 
 class LatestStatus:
@@ -127,6 +131,9 @@ class Tor(Protocol):
 
     async def close_circuits(self, onion: Onion) -> None:
         """Close the clients' circuits to a temporary service of ours, so that their next dial builds a new one."""
+
+    def request_probe(self, onion: Onion) -> None:
+        """Have one of our services probed soon, because a client was lost. The result appears in the status."""
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte X25519 client authorisation secret for an onion service, replacing any previous one."""
@@ -198,7 +205,8 @@ class TorLimits:
     answer_s: float = 10.0  # heartbeat timeout; tor normally replies within milliseconds
     silences: int = 4  # missed heartbeats before a managed tor is killed
     probe_s: float = 600.0
-    reprobe_s: float = 60.0  # probe interval after a failure
+    reprobe_s: float = 60.0  # probe interval after a failure, and the least time before a requested probe repeats
+    overdue_s: float = 45.0  # a requested probe that takes longer counts as an outage until it succeeds
     probes_failed: int = 3  # consecutive failures before republishing, and as many again before restarting tor
     fetch_s: float = 5.0  # timeout for a descriptor refresh, which delays the dial
     dialled_most: int = 4_096  # how many dialled peers are remembered

@@ -18,6 +18,7 @@ announces all uploads of a descriptor before the first completes, so we wait for
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
+from math import inf
 from typing import Final
 
 import trio
@@ -25,6 +26,7 @@ import trio
 from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
+from node.net.nursery import bare_nursery
 from node.tor.budget import CircuitBudget
 from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl, TorUnresponsiveError
 from node.tor.interface import OnionService, TorLimits
@@ -33,6 +35,7 @@ from node.tor.socks import BACKEND_REFUSED, DialFailedError
 from node.tor.wire import TorEvent
 
 PROBE: Final = "probe"
+PUBLISH: Final = "publish"
 _COLLISION_S: Final = 0.5
 """Retry delay after a collision. A closed control connection keeps its onion service for a moment."""
 _COLLISIONS: Final = 20
@@ -112,6 +115,11 @@ class HostedOnion:
         self.again = trio.Event()
         """Set when the service must be republished."""
         self.over = trio.CancelScope()
+        self.problems = {PUBLISH: "", PROBE: ""}
+        """Why the last publication and the last probe failed. A restart of tor alone does not disprove either."""
+        self.probed_at = -inf
+        self.probe_due = inf
+        self.is_probe_requested = False
 
 
 class HostedOnions:
@@ -151,6 +159,14 @@ class HostedOnions:
         """Return whether this is one of our temporary services."""
         return onion in self._served and self._served[onion].service.is_temporary
 
+    def outages(self, common: str) -> dict[Onion, str]:
+        """Return why each unreachable service is so. `common` is a cause that affects them all, or empty."""
+        return {
+            onion: cause
+            for onion, served in self._served.items()
+            if (cause := common or served.problems[PUBLISH] or served.problems[PROBE])
+        }
+
     def add(self, service: OnionService) -> HostedOnion:
         """Add a service. Any existing service with the same seed must be removed first."""
         served = self._served[onion_of(service.seed)] = HostedOnion(service)
@@ -163,13 +179,31 @@ class HostedOnions:
             return False
         served.over.cancel()
         served.published.set()
-        for what in ("publish", PROBE):
+        for what in (PUBLISH, PROBE):
             self._judge(f"{what} {onion}", "")
         return True
 
     def probe_now(self) -> None:
         """Probe all services immediately."""
-        self._doubt.set()
+        for served in self._served.values():
+            self._schedule_probe(served, trio.current_time())
+
+    def request_probe(self, onion: Onion) -> None:
+        """Probe one service soon. Requests are spaced, so that clients can neither use up circuits nor restart tor."""
+        if served := self._served.get(onion):
+            served.is_probe_requested = True
+            self._schedule_probe(served, served.probed_at + self._limits.reprobe_s)
+
+    def _schedule_probe(self, served: HostedOnion, latest: float) -> None:
+        if not served.service.is_temporary:
+            served.probe_due = min(served.probe_due, latest)
+            self._doubt.set()
+
+    def _set_problem(self, served: HostedOnion, step: str, why: str) -> None:
+        onion = onion_of(served.service.seed)
+        if self._served.get(onion) is served:
+            served.problems[step] = why
+            self._judge(f"{step} {onion}", why)
 
     def republish(self) -> None:
         """Republish all services."""
@@ -207,13 +241,14 @@ class HostedOnions:
                         )
                 except (NotPublishedError, TorCommandError) as error:
                     if not served.service.is_temporary:
-                        self._judge(f"publish {onion}", str(error))
+                        self._set_problem(served, PUBLISH, str(error))
                     await trio.sleep(pause)
                     pause = doubled(pause, self._limits.retry_last_s)
                     continue
                 pause = self._limits.retry_first_s
                 served.published.set()
-                self._judge(f"publish {onion}", "")
+                self._set_problem(served, PUBLISH, "")
+                self._schedule_probe(served, trio.current_time() + self._limits.probe_s)
                 await served.again.wait()
 
     async def _add_probe_key(self, control: TorControl, served: HostedOnion) -> str | None:
@@ -229,24 +264,42 @@ class HostedOnions:
         failures: dict[Onion, int] = {}
         while True:
             self._doubt = trio.Event()
-            with trio.move_on_after(limits.reprobe_s if any(failures.values()) else limits.probe_s):
+            due = min((served.probe_due for served in self._served.values()), default=inf)
+            with trio.move_on_at(due):
                 await self._doubt.wait()
-            try:
-                if await control.info("network-liveness") == "down":
-                    continue
-            except TorUnresponsiveError:
-                continue  # the heartbeat reports this; a dial would add nothing
             failures = {onion: failed for onion, failed in failures.items() if onion in self._served}
             for onion, served in list(self._served.items()):
-                if not served.published.is_set() or served.again.is_set() or served.service.is_temporary:
+                if served.probe_due > trio.current_time() or onion not in self._served:
                     continue
-                failed = failures[onion] = await self._probe(onion, served, failures.get(onion, 0))
+                if not served.published.is_set() or served.again.is_set() or not await _is_online(control):
+                    served.probe_due = trio.current_time() + limits.reprobe_s
+                    continue
+                failed = failures[onion] = await self._probe_and_reschedule(onion, served, failures.get(onion, 0))
                 if failed == limits.probes_failed:
                     served.again.set()
                 elif failed >= 2 * limits.probes_failed:
                     raise OnionUnreachableError(
                         "this node's onion service is still unreachable after republishing: restarting tor"
                     )
+
+    async def _probe_and_reschedule(self, onion: Onion, served: HostedOnion, failed: int) -> int:
+        limits = self._limits
+
+        async def report_overdue() -> None:
+            """Tell the owner of a lost client early, since a probe can take minutes to fail."""
+            await trio.sleep(limits.overdue_s)
+            self._set_problem(served, PROBE, f"a test connection through Tor had no answer in {limits.overdue_s:g} s")
+
+        async with bare_nursery() as nursery:
+            if served.is_probe_requested and not served.problems[PROBE]:
+                nursery.start_soon(report_overdue)
+            served.is_probe_requested = False
+            failed = await self._probe(onion, served, failed)
+            nursery.cancel_scope.cancel()
+        is_in_doubt = served.problems[PROBE] or served.is_probe_requested
+        served.probed_at = trio.current_time()
+        served.probe_due = served.probed_at + (limits.reprobe_s if is_in_doubt else limits.probe_s)
+        return failed
 
     async def _probe(self, onion: Onion, served: HostedOnion, failed: int) -> int:
         """Probe a service once and return the updated number of consecutive failures."""
@@ -266,6 +319,13 @@ class HostedOnions:
                 else:
                     times = failed + 1
                     why = f"this node's onion service could not be reached, {times} times in a row: {error}"
-        if self._served.get(onion) is served:
-            self._judge(f"{PROBE} {onion}", why)
+        self._set_problem(served, PROBE, why)
         return times
+
+
+async def _is_online(control: TorControl) -> bool:
+    """Return whether tor responds and has a network. If not, the heartbeat reports it, and a dial would add nothing."""
+    try:
+        return await control.info("network-liveness") != "down"
+    except TorUnresponsiveError:
+        return False

@@ -28,7 +28,7 @@ from node.tor.control import (
 from node.tor.descriptors import DescriptorSearch
 from node.tor.dials import OnionDialer
 from node.tor.external import ExternalTor
-from node.tor.heartbeat import NETWORK, RELAYS, Heartbeat
+from node.tor.heartbeat import CLOCK, NETWORK, RELAYS, SILENCE, Heartbeat
 from node.tor.interface import (
     UNREACHABLE_ADVICE,
     ExternalOnion,
@@ -129,6 +129,10 @@ class SupervisedTor:
         if self._session is not None and self._ours.is_temporary(onion):
             with suppress(*LOST):
                 await self._session[0].close_rendezvous(onion)
+
+    def request_probe(self, onion: Onion) -> None:
+        """Have one of our services probed soon, at most once in `reprobe_s`."""
+        self._ours.request_probe(onion)
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte client authorisation secret for an onion service, replacing any previous one."""
@@ -328,7 +332,19 @@ class SupervisedTor:
             state = TorState.UP
             why = ""
         is_unreachable = state is TorState.BOOTSTRAPPING and self._is_unreachable
-        self._status.set(TorStatus(state, why, self._progress, self._version, self._ours.published, is_unreachable))
+        common = next(filter(None, map(self._wrong.get, (SILENCE, RELAYS, NETWORK))), "")
+        self._status.set(
+            TorStatus(
+                state,
+                why,
+                self._progress,
+                self._version,
+                self._ours.published,
+                is_unreachable,
+                outages=self._ours.outages(common),
+                clock_warning=self._wrong.get(CLOCK, ""),
+            )
+        )
 
     def _set_state(self, state: TorState, reason: str) -> None:
         self._status.set(TorStatus(state, reason, version=self._version))

@@ -13,6 +13,7 @@ from node.sharing.host.owner_view import OwnerView
 from node.sharing.links.link import FINGERPRINT_BYTES, Link, read_link
 from node.sharing.protocol import SharingMessageKind
 from node.tor.onion import onion_of
+from node.tor.reachability import Reachability
 from pipeline.proofs.rights import CONTROL, Right
 from pipeline.sources.desktop import virtual_display
 from tests.node.sharing.test_desktop import KEYS, desktop_harness
@@ -73,7 +74,8 @@ async def test_offered_link_can_be_copied_again_and_is_replaced_once_it_is_spent
             return Link(f"{onion_of(bytes(32))}.onion", desk.invite(1_000)[0], bytes(FINGERPRINT_BYTES)).text()
 
         orders = HostCommandHandler(desk, owner, None, owner.recorder, invite, say)
-        offer = LinkOffer(orders, display, lambda: False, has_passphrase=False)
+        desk.reachability = Reachability()
+        offer = LinkOffer(orders, display, has_passphrase=False)
         await nursery.start(OwnerView(orders, display, say, say, stays=True, offer=offer).run)
         await offer.run(first := invite())
         assert offer.describe()[0] == (COPIED, CONNECTING, UNPROTECTED)

@@ -120,7 +120,7 @@ async def share_and_stop(tab: Browser, home: Home, display: str) -> None:
     await tab.press(label="Sound and more options")
     await tab.press(label="Record which programs are started")
     await tab.press(label="Start sharing")
-    await check_page(tab, "The link is not reachable yet")
+    await check_page(tab, "The link is not reachable")
     await tab.press(label="Copy")
     assert read_link(await tab.run("return getSelection().toString()"))
     await click_button(display, "stop")

@@ -28,6 +28,7 @@ from node.exits import DONE, NO, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
 from node.sharing.running_share import RunningShare
+from node.tor.reachability import AddressState
 from pipeline.clock import wall_ms
 
 _FACTORS: Final = {"password": "password", "totp": "TOTP code", "node_key": "node key"}
@@ -42,6 +43,8 @@ def describe_state(overview: AccessOverview) -> str:
     if not overview["running"]:
         fix = "see `journalctl -u lucid-access -e`" if overview["at_boot"] else "run `lucid-node access serve`"
         return f"Unattended access is on, but nothing is waiting for devices: {fix}."
+    if overview["reachability"] == AddressState.UNREACHABLE:
+        return f"Unattended access is on, but the address is not reachable: {overview['problem']}."
     if not overview["published"]:
         return f"The address is not reachable yet ({overview['problem']}); `lucid-node access` shows when it is."
     problem = f" Devices may be unable to connect: {overview['problem']}." if overview["problem"] else ""

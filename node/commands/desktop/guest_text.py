@@ -5,6 +5,7 @@ from typing import Final
 
 from node.commands.qr import render_qr
 from node.console import Console, span
+from node.tor.reachability import AddressState
 
 STATES: Final = {
     "invited": "has not agreed to the recording",
@@ -39,3 +40,11 @@ def print_invitation(console: Console, text: str, *, is_link: bool, watches: boo
 def format_code_question(text: str, code: str) -> str:
     """Ask the owner to confirm a grant with a code that no guest can have typed."""
     return f"{text} Guests' input is blocked. Type {code} to confirm, or press Enter to cancel."
+
+
+def describe_link(state: str, problem: str) -> str:
+    """Say whether guests can open the session's links."""
+    if state == AddressState.UNREACHABLE:
+        return f"The link is not reachable: {problem}. Lucid keeps trying, and the recording continues."
+    sentence = "The link is reachable now" if state == AddressState.REACHABLE else "The link is not reachable yet"
+    return f"{sentence} ({problem})." if problem else f"{sentence}."

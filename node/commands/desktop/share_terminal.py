@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId, SessionId
-from node.commands.desktop.guest_text import STATES, format_code_question, print_invitation
+from node.commands.desktop.guest_text import STATES, describe_link, format_code_question, print_invitation
 from node.commands.desktop.record_terminal import RecordTerminal, status_line
 from node.console import Console, clock, format_time, is_in_background, size
 from node.exits import CommandError
@@ -23,6 +23,7 @@ from node.sharing.connections.guests import LinkGuest
 from node.sharing.host.command_log import log_host_command
 from node.sharing.host.host_commands import REFUSED, HostCommand, HostCommandHandler, parse_command
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
+from node.tor.reachability import AddressState, Reachability
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 
 NAME_S: Final = 2.0
@@ -56,6 +57,7 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Create the observer. A detached command passes the function that lets its caller go."""
         super().__init__(home, console)
         self._release = release
+        self._outage_causes = set[str]()
         self._actor = actor
         self._names = PeerNames(home.names)
         self._shared: SessionId | None = None
@@ -91,14 +93,22 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Write the command to the administrative log."""
         log_host_command(self._home, self._actor, session, command, has_succeeded)
 
-    def on_link_progress(self, message: str) -> None:
-        """Print tor's progress."""
-        self._console.report_wait(message)
-
-    def on_link_reachable(self, session: SessionId) -> None:
-        """Print that the link works."""
-        self.say("The link is reachable now.")
-        self._console.result({"session": session, "reachable": True})
+    def on_link_state(self, session: SessionId, reachability: Reachability) -> None:
+        """Print tor's progress, each cause of an outage once, and that the link works."""
+        state, problem = reachability.state, reachability.problem
+        result = {"session": session, "reachability": state, "problem": problem}
+        if state is AddressState.CONNECTING:
+            self._console.report_wait(problem)
+        elif state is AddressState.REACHABLE:
+            self.say(describe_link(state, problem))
+            if self._outage_causes:
+                self.say("A guest whose page does not reconnect should choose “New Tor circuit for this site”.")
+            self._outage_causes.clear()
+            self._console.result({**result, "reachable": True})  # scripts wait for a line with this field
+        elif problem not in self._outage_causes:
+            self._outage_causes.add(problem)
+            self._console.report_wait(describe_link(state, problem))
+            self._console.result(result)
 
     def on_link_opened(self, session: SessionId, guest: LinkGuest, grants: Grants) -> None:
         """Print the verification code."""

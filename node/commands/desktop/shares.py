@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from node.commands.desktop.guest_text import STATES, format_code_question, print_invitation
+from node.commands.desktop.guest_text import STATES, describe_link, format_code_question, print_invitation
 from node.commands.options import CommandHandler, CommandParser, SingleValue, logged, not_logged
 from node.console import Console, format_count, format_time
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
@@ -45,6 +45,8 @@ def _lines(row: DesktopRow, names: PeerNames) -> Iterator[str]:
         return
     unused = format_count(len(row["invitations"]), "unused link")
     yield f"{short}  display {row['display']}  since {format_time(row['since'])}  {unused}{'  PAUSED' * row['paused']}"
+    if "reachability" in row:
+        yield f"  {describe_link(row['reachability'], row['problem'])}"
     if row["allowed"]:
         yield f"  Allowed for the session: {_rights_text(row['allowed'], row['once'])}"
     for guest in row.get("guest_list", ()):  # a process that was started before an update has no list

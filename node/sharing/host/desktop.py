@@ -27,6 +27,7 @@ from node.sharing.connections.guests import Guest
 from node.sharing.input.injector import InputInjector
 from node.sharing.policies.policy import UNRESTRICTED, focused_classes, matches_any
 from node.sharing.protocol import BadMessageError, SharingMessageKind
+from node.tor.reachability import Reachability
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right, known_rights
@@ -107,6 +108,8 @@ class SharedDesktop:
         self.pointed = trio.Event()
         """Set, and replaced, when `pointers` changes."""
         self.resize = resize
+        self.reachability: Reachability | None = None
+        """Whether the session's links work; None if it has no address of its own."""
         self.chat = Chat(partial(self.recipients, GuestChannel.CHAT), now)
         self._checked_at = 0.0
         """When the guests were last checked."""

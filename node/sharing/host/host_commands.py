@@ -318,7 +318,7 @@ class HostCommandHandler:
         """Describe the desktop for the daemon's `desks` call."""
         desktop = self.desktop
         opening, grants = desktop.opening, desktop.grants
-        return {
+        row: DesktopRow = {
             "session": opening.session.hex(),
             "since": opening.started,
             "answers": True,
@@ -338,6 +338,9 @@ class HostCommandHandler:
             "files": str(self._files.folder),
             "policy": [*describe_policy(desktop.policy)] if any(opening.policy) else [],
         }
+        if reachability := desktop.reachability:
+            row |= {"reachability": reachability.state.value, "problem": reachability.problem}
+        return row
 
     def _guest_row(self, guest: ListedGuest) -> ListedGuestRow:
         grants = self.desktop.grants

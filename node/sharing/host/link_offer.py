@@ -1,6 +1,5 @@
 """Hands a session's link to an owner who has neither a terminal nor the web UI open: on the clipboard."""
 
-from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
@@ -11,6 +10,7 @@ from node.sharing.clipboards.portal_clipboard import PortalClipboard
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler
 from node.sharing.links.link import read_link
+from node.tor.reachability import AddressState
 from pipeline.sources.x11.display import NoDisplayError
 
 COPIED: Final = "The link is copied. Paste it into a message to your guest (Ctrl+V), who opens it in Tor Browser."
@@ -25,13 +25,10 @@ UNPROTECTED: Final = (
 class LinkOffer:
     """The link on the owner's clipboard, and what the indicator says about it while nobody is connected."""
 
-    def __init__(
-        self, orders: HostCommandHandler, display: str, is_reachable: Callable[[], bool], *, has_passphrase: bool
-    ) -> None:
+    def __init__(self, orders: HostCommandHandler, display: str, *, has_passphrase: bool) -> None:
         self._orders = orders
         self._shared = orders.desktop
         self._display = display
-        self._is_reachable = is_reachable
         self._has_passphrase = has_passphrase
         self._clipboard: Clipboard | None = None
         self._link = ""
@@ -75,7 +72,9 @@ class LinkOffer:
             state, label = COPIED, "Copy the link again"
         else:
             state, label = "", "Copy the link"
-        notices = state, CONNECTING * (not self._is_reachable()), UNPROTECTED * (not self._has_passphrase)
+        reachability = self._shared.reachability
+        is_connecting = reachability is not None and reachability.state is AddressState.CONNECTING
+        notices = state, CONNECTING * is_connecting, UNPROTECTED * (not self._has_passphrase)
         return tuple(filter(None, notices)), label
 
     def _is_unused(self) -> bool:

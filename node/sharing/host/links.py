@@ -4,17 +4,20 @@ import os
 
 import trio
 
+from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.command_tor import CommandTor
 from node.home.data_directory import Home
 from node.net.serving import BACKLOG
 from node.sharing.connections.entrance import Entrance
+from node.sharing.connections.guest_list import GuestState
 from node.sharing.host.device_visit import DeviceVisit
 from node.sharing.host.observer import ShareObserver
 from node.sharing.links.gateway import Gateway
 from node.sharing.links.link import FINGERPRINT_BYTES, Link
-from node.sharing.links.link_onion import publish_link
+from node.sharing.links.link_onion import LinkWatch, publish_link
 from node.tor.onion import onion_of
+from node.tor.reachability import Reachability
 
 
 class LinkSharing:
@@ -27,7 +30,8 @@ class LinkSharing:
         self._identity = identity
         self._observer = observer
         self._desktop = entrance.desktop
-        self.is_reachable = False
+        self._desktop.reachability = None if device else Reachability()
+        self._watch = LinkWatch(self._show)
         self._seed = os.urandom(32)
         self._address = device.address if device else f"{onion_of(self._seed)}.onion"
         self._session = entrance.desktop.opening.session
@@ -52,9 +56,21 @@ class LinkSharing:
         port = listener.socket.getsockname()[1]
         async with trio.open_nursery() as nursery:
             await nursery.start(self._gateway.run, listener)
-            await publish_link(home.path, tor, self._seed, port, self._observer.on_link_progress, self._on_reachable)
+            nursery.start_soon(self._probe_after_drops)
+            await publish_link(home.path, tor, self._seed, port, self._watch)
 
-    def _on_reachable(self) -> None:
-        self.is_reachable = True
+    async def _probe_after_drops(self) -> None:
+        """Probe the address whenever a guest who may return loses the connection, until cancelled."""
+        desktop, before = self._desktop, set[NodeId]()
+        while True:
+            connected = {guest.node for guest in desktop.connections}
+            dropped = before - connected
+            if any(guest.node in dropped and guest.state is not GuestState.ENDED for guest in desktop.guest_list):
+                self._watch.request_probe()
+            before = connected
+            await desktop.changed.wait()
+
+    def _show(self, reachability: Reachability) -> None:
+        self._desktop.reachability = reachability
         self._desktop.send_status()
-        self._observer.on_link_reachable(self._session)
+        self._observer.on_link_state(self._session, reachability)

@@ -9,6 +9,7 @@ from node.sessions.recording.recorder import Recorder
 from node.sharing.connections.guest_rights import Grants
 from node.sharing.connections.guests import LinkGuest
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler
+from node.tor.reachability import AddressState, Reachability
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +54,18 @@ class ShareObserver(RecordObserver):
     def on_command(self, session: SessionId, command: HostCommand, has_succeeded: bool) -> None:
         """Receive a command of the owner that changes access, unless the web UI or the API has sent and logged it."""
 
+    def on_link_state(self, session: SessionId, reachability: Reachability) -> None:
+        """Receive each change of the links' reachability, and pass it on to the next two methods."""
+        if reachability.state is AddressState.REACHABLE:
+            self.on_link_reachable(session)
+        if reachability.problem:
+            self.on_link_progress(reachability.problem)
+
     def on_link_progress(self, message: str) -> None:
-        """Receive what tor is waiting for before links work, and later its outages and their ends."""
+        """Receive what tor is waiting for before links work, and later the causes of outages."""
 
     def on_link_reachable(self, session: SessionId) -> None:
-        """Learn that the session's links work."""
+        """Learn that the session's links work, at first and after each outage."""
 
     def on_link_opened(self, session: SessionId, guest: LinkGuest, grants: Grants) -> None:
         """Receive a guest who has opened a link, with the verification code to compare."""

@@ -17,6 +17,7 @@ from node.sharing.host.host_commands import HostCommand, HostCommandHandler
 from node.sharing.host.link_offer import LinkOffer
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
 from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Pointer, SharedArea
+from node.tor.reachability import AddressState
 from pipeline.proofs.rights import CONTROL, Right
 
 ANSWER_S: Final = 60.0
@@ -29,6 +30,9 @@ NO_INDICATOR: Final = (
 NO_DISPLAY: Final = f"There is no indicator, because neither DISPLAY nor WAYLAND_DISPLAY is set. {_ELSEWHERE}"
 NO_MARKERS: Final = "This desktop cannot show where a guest points: ask them to describe the place."
 REUSED: Final = "Someone tried a link that was already used. If that was your guest, someone else has their link."
+UNREACHABLE: Final = "The link is not reachable, so guests cannot join or return. Lucid keeps trying."
+"""It leaves out the cause, which may name paths or bridges, because guests can see the indicator."""
+REACHABLE: Final = "The link is reachable now."
 POINTER_S: Final = 0.03
 """The least time between two moves of the markers."""
 _STATES: Final = {GuestState.INVITED: "has not agreed yet", GuestState.WAITING: "waiting", GuestState.AWAY: "away"}
@@ -89,6 +93,7 @@ class OwnerView:
             if not self._desktop.has_indicator:
                 self._say(NO_INDICATOR)
             nursery.start_soon(self._announce_changes)
+            nursery.start_soon(self._announce_outages)
             nursery.start_soon(self._execute_clicks)
             nursery.start_soon(self._follow_pointers)
             with self._shared.chat.listen(self._announce_chat):
@@ -117,6 +122,17 @@ class OwnerView:
                 self._desktop.announce("link", offer)
             before, reused, offered = now, self._shared.reused, offer
             await self._shared.changed.wait()
+
+    async def _announce_outages(self) -> None:
+        """Announce the start and the end of each outage of the link, unless the indicator shows it, until cancelled."""
+        while True:
+            for state, text in (AddressState.UNREACHABLE, UNREACHABLE), (AddressState.REACHABLE, REACHABLE):
+                while not self._is_link(state):
+                    await self._shared.changed.wait()
+                self._desktop.announce("reachability", text, is_urgent=not self.view().is_visible)
+
+    def _is_link(self, state: AddressState) -> bool:
+        return self._shared.reachability is not None and self._shared.reachability.state is state
 
     def _announce_chat(self, guest: Guest, text: str) -> None:
         self._desktop.announce("chat", f"{guest.title} writes: {text}")
@@ -153,6 +169,7 @@ class OwnerView:
         notices, label = self._offer.describe() if self._offer else ((), "")
         question = self._question()
         contested = {guest.node for guest in shared.guest_list if guest.is_contested and not guest.ending}
+        notices += (UNREACHABLE,) * self._is_link(AddressState.UNREACHABLE)
         notices += (REUSED,) * bool(contested and not (question and question.key in contested))
         notices += (NO_MARKERS,) * bool(self._area and shared.pointers and not self._desktop.has_markers)
         return DesktopView(guests, question, note, stays=self._stays, notices=notices, copy_label=label)

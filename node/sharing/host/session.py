@@ -235,9 +235,7 @@ class SharingHost:
         if not (links and context.request.copy_link and context.request.display):
             return None
         has_passphrase = needs_passphrase(vault_bytes(context.home))
-        return LinkOffer(
-            self._commands, context.display.name, lambda: links.is_reachable, has_passphrase=has_passphrase
-        )
+        return LinkOffer(self._commands, context.display.name, has_passphrase=has_passphrase)
 
     async def _take_display(self, nursery: trio.Nursery, offer: LinkOffer | None) -> None:
         """End the sessions that this one replaces, and show its indicator on the owner's own display."""

@@ -15,8 +15,9 @@ from node.sharing.calls import RENEW, RenewArguments
 from node.sharing.circuits.addresses import Announce
 from node.sharing.connections.entrance import Entrance
 from node.sharing.links.circuit_gateway import CircuitGateway
-from node.sharing.links.link_onion import publish_link, publish_through
+from node.sharing.links.link_onion import LinkWatch, publish_link, publish_through
 from node.tor.onion import onion_of, parse_onion
+from node.tor.reachability import AddressState, Reachability
 
 
 class TemporaryOnions:
@@ -40,13 +41,15 @@ class TemporaryOnions:
         """Keep a new address published until cancelled. Raises CommandError or OSError."""
         seed = os.urandom(32)
 
-        def on_reachable() -> None:
-            announce(f"{onion_of(seed)}.onion")
+        def on_change(reachability: Reachability) -> None:
+            if reachability.state is AddressState.REACHABLE and not watch.has_worked:
+                announce(f"{onion_of(seed)}.onion")
 
+        watch = LinkWatch(on_change)
         if self._own is None:
-            await publish_through(self._lender, seed, self._port, _ignore, on_reachable, is_temporary=True)
+            await publish_through(self._lender, seed, self._port, watch, is_temporary=True)
         else:
-            await publish_link(self._lender, self._own, seed, self._port, _ignore, on_reachable, is_temporary=True)
+            await publish_link(self._lender, self._own, seed, self._port, watch, is_temporary=True)
 
     async def close_circuits(self, host: str) -> None:
         """Close the circuits to an address, in whichever tor has published it."""
@@ -56,7 +59,3 @@ class TemporaryOnions:
         with suppress(CommandError, OSError):  # there need not be a lender
             call = partial(ask, self._lender, RENEW, RenewArguments(onion=onion))
             await trio.to_thread.run_sync(call, abandon_on_cancel=True)
-
-
-def _ignore(_progress: str) -> None:
-    """Report nothing: the session works without these addresses."""

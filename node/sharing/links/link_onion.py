@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -16,91 +17,76 @@ from node.net.nursery import bare_nursery
 from node.sharing.calls import LINK, RENEW, LinkArguments, RenewArguments
 from node.sharing.links.link import PORT
 from node.tor.external import ExternalTor
-from node.tor.interface import OnionService, Tor, TorState
+from node.tor.interface import OnionService, Tor
 from node.tor.onion import Onion, onion_of
+from node.tor.reachability import AddressState, Reachability, reachability_of
 
 WITHDRAW_S = 5.0
-UNREACHABLE = "The link does not work yet, because Tor cannot be reached. "
-RECOVERED = "Tor works again. A guest whose page does not reconnect should choose “New Tor circuit for this site”."
+PROBE_REQUEST = b"?"
+
+
+class LinkWatch:
+    """The reachability of one address, whichever tor publishes it. `on_change` receives each new value."""
+
+    def __init__(self, on_change: Callable[[Reachability], None]) -> None:
+        self._on_change = on_change
+        self._current = Reachability()
+        self.has_worked = False
+        self.request_probe: Callable[[], None] = lambda: None
+        """Asks the tor that publishes the address to probe it."""
+
+    def update(self, reachability: Reachability) -> None:
+        """Take a tor's report. Once the address has worked, connecting again is part of an outage."""
+        if self.has_worked and reachability.state is AddressState.CONNECTING:
+            if self._current.state is AddressState.UNREACHABLE:
+                return
+            reachability = Reachability(AddressState.UNREACHABLE, "tor has stopped and is starting again")
+        if reachability != self._current:
+            self._current = reachability
+            self._on_change(reachability)
+        self.has_worked |= reachability.state is AddressState.REACHABLE
 
 
 async def publish_link(
-    home: Path,
-    tor: CommandTor,
-    seed: bytes,
-    port: int,
-    report: Callable[[str], None],
-    reachable: Callable[[], None],
-    *,
-    is_temporary: bool = False,
+    home: Path, tor: CommandTor, seed: bytes, port: int, watch: LinkWatch, *, is_temporary: bool = False
 ) -> None:
     """Keep an onion service published that leads to a loopback port, until cancelled. Raises UnavailableError.
 
-    `report` receives tor's progress and outages. If the daemon stops, the command's own tor takes over the address.
+    If the daemon stops, the command's own tor takes over the address.
     """
     with suppress(CommandError, OSError):
-        await publish_through(home, seed, port, report, reachable, is_temporary=is_temporary)
-    own = await tor.connected(report, UNREACHABLE)
+        await publish_through(home, seed, port, watch, is_temporary=is_temporary)
+    watch.update(Reachability())
+    own, onion = await tor.start(), onion_of(seed)
+    watch.request_probe = partial(own.request_probe, onion)
+    await tor.connected(lambda _progress: watch.update(reachability_of(own.status(), onion)))
 
-    async def published() -> None:
-        reachable()
+    async def report(reachability: Reachability) -> None:
+        watch.update(reachability)
 
-    async def tell(message: str) -> None:
-        report(message)
-
-    report("tor: publishing the link")
-    await _serve(own, _service(seed, port, is_temporary=is_temporary), published, tell)
+    await _serve(own, _service(seed, port, is_temporary=is_temporary), report)
 
 
 def _service(seed: bytes, port: int, *, is_temporary: bool) -> OnionService:
     return OnionService(seed, {PORT: ("127.0.0.1", port)}, is_temporary=is_temporary)
 
 
-async def _serve(
-    tor: Tor, service: OnionService, published: Callable[[], Awaitable[None]], tell: Callable[[str], Awaitable[None]]
-) -> None:
+async def _serve(tor: Tor, service: OnionService, report: Callable[[Reachability], Awaitable[None]]) -> None:
+    onion, status, reported = onion_of(service.seed), tor.status(), None
     try:
         async with bare_nursery() as nursery:
-            nursery.start_soon(_report_unreachable, tor, tell)
-            await tor.serve(service)
-            nursery.cancel_scope.cancel()
-        await published()
-        await _report_outages(tor, tell)
+            nursery.start_soon(tor.serve, service)
+            while True:
+                if (reachability := reachability_of(status, onion)) != reported:
+                    reported = reachability
+                    await report(reachability)
+                status = await tor.changed(status)
     finally:
         with trio.CancelScope(shield=True), trio.move_on_after(WITHDRAW_S):
-            await tor.withdraw(onion_of(service.seed))
+            await tor.withdraw(onion)
 
 
-async def _report_unreachable(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:
-    """Report it once if the daemon's tor cannot connect to its network, since publishing then waits for ever."""
-    status = tor.status()
-    while not status.is_unreachable:
-        status = await tor.changed(status)
-    await tell(f"{UNREACHABLE}tor: {status.progress} %, {status.reason}")
-
-
-async def _report_outages(tor: Tor, tell: Callable[[str], Awaitable[None]]) -> None:
-    """Report each cause of an outage once, and the outage's end, until cancelled."""
-    status, causes = tor.status(), set[str]()
-    while True:
-        if status.state in {TorState.DOWN, TorState.DEGRADED} and status.reason not in causes:
-            causes.add(status.reason)
-            await tell(f"Guests may be unable to connect: {status.reason}. The recording continues.")
-        elif status.state is TorState.UP and causes:
-            causes.clear()
-            await tell(RECOVERED)
-        status = await tor.changed(status)
-
-
-async def publish_through(
-    home: Path,
-    seed: bytes,
-    port: int,
-    report: Callable[[str], None],
-    reachable: Callable[[], None],
-    *,
-    is_temporary: bool = False,
-) -> None:
+async def publish_through(home: Path, seed: bytes, port: int, watch: LinkWatch, *, is_temporary: bool = False) -> None:
     """Have the process whose control socket is in `home` publish the service while it can. Raises CommandError."""
     arguments = LinkArguments(seed=seed.hex(), port=port)
     if is_temporary:  # a daemon of an earlier release must still accept the link itself
@@ -108,12 +94,22 @@ async def publish_through(
     ours, theirs = socket.socketpair()
     token = trio.lowlevel.current_trio_token()
 
+    def request_probe() -> None:
+        with suppress(OSError):  # the other process has ended, or has unread requests
+            ours.send(PROBE_REQUEST, socket.MSG_DONTWAIT)
+
+    def apply(update: dict[str, object]) -> None:
+        problem = str(update.get("status", ""))
+        if "state" in update:
+            watch.request_probe = request_probe
+            watch.update(Reachability(AddressState(str(update["state"])), problem))
+        else:  # a daemon of 0.4.0 has only prose for outages, and would take a request for the end of the call
+            is_published = update.get("published") or watch.has_worked
+            watch.update(Reachability(AddressState.REACHABLE if is_published else AddressState.CONNECTING, problem))
+
     def progress(update: dict[str, object]) -> None:
         with suppress(trio.RunFinishedError):
-            if update.get("published"):
-                token.run_sync_soon(reachable)
-            else:
-                token.run_sync_soon(report, str(update["status"]))
+            token.run_sync_soon(apply, update)
 
     def call() -> None:
         with theirs:
@@ -147,24 +143,25 @@ class LinkApi:
             raise UnavailableError("this node has no tor that can create onion services")
         try:
             seed = bytes.fromhex(request.args["seed"])
-            onion_of(seed)
+            onion = onion_of(seed)
         except ValueError as error:
             raise UsageError("the argument seed must be 64 hex digits") from error
         port = request.args["port"]
         if not 0 < port < 1 << 16:
             raise UsageError("the argument port must be between 1 and 65535")
         caller = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
-        async with caller, bare_nursery() as nursery:
-            status = tor.status()
-            await request.progress({"status": f"tor: {status.progress} %, {status.reason or 'publishing the link'}"})
-            nursery.start_soon(
-                _serve,
-                tor,
-                _service(seed, port, is_temporary=request.args.get("temporary", False)),
-                lambda: request.progress({"published": True}),
-                lambda message: request.progress({"status": message}),
+
+        async def report(reachability: Reachability) -> None:
+            state, problem = reachability.state, reachability.problem
+            await request.progress(
+                {"state": state.value, "status": problem, "published": state is AddressState.REACHABLE}
             )
+
+        async with caller, bare_nursery() as nursery:
+            service = _service(seed, port, is_temporary=request.args.get("temporary", False))
+            nursery.start_soon(_serve, tor, service, report)
             with suppress(trio.BrokenResourceError):
-                await caller.receive_some(1)
+                while await caller.receive_some(1) == PROBE_REQUEST:
+                    tor.request_probe(onion)
             nursery.cancel_scope.cancel()
         return {}

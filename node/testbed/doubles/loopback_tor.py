@@ -83,6 +83,9 @@ class LoopbackTor:
     async def close_circuits(self, onion: Onion) -> None:
         """Do nothing, because every dial is a new connection."""
 
+    def request_probe(self, onion: Onion) -> None:
+        """Do nothing, because a simulated onion service is always reachable."""
+
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Set the 32-byte client authorisation secret for a simulated onion service."""
         if len(secret) != 32:

@@ -1,25 +1,48 @@
-"""The owner of a link learns of tor's outages."""
+"""The owner of a link learns of each outage, and a device that drops has its address probed."""
 
-from types import SimpleNamespace
-from unittest.mock import AsyncMock
+import io
+import json
+from unittest.mock import Mock
 
 import trio
-from trio.testing import wait_all_tasks_blocked
 
-from node.sharing.links.link_onion import RECOVERED, publish_link
-from node.tor.interface import LatestStatus, TorState, TorStatus
+from node.access.visits import DeviceSession
+from node.commands.desktop.share_terminal import ShareTerminal
+from node.console import Console
+from node.home.data_directory import Home
+from node.sharing.links.link_onion import LinkWatch
+from node.tor.reachability import AddressState, Reachability
 
 
-async def test_each_outage_and_its_end_are_reported_once(tmp_path):
-    status, lines, reachable = LatestStatus(TorStatus(TorState.UP)), [], trio.Event()
-    tor = AsyncMock(status=lambda: status.now, changed=status.wait_for_change)
-    own = SimpleNamespace(connected=AsyncMock(return_value=tor))
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(publish_link, tmp_path, own, bytes(32), 1, lines.append, reachable.set)
-        await reachable.wait()
-        lines.clear()
-        for state in ("publishing", "up", "degraded", "up", "down", "connecting", "down", "publishing", "up"):
-            status.set(TorStatus(TorState(state), "the cause"))
-            await wait_all_tasks_blocked()
-        nursery.cancel_scope.cancel()
-    assert lines == ["Guests may be unable to connect: the cause. The recording continues.", RECOVERED] * 2
+def test_each_outage_and_its_end_are_printed_once(tmp_path):
+    console = Console(as_json=True, out=io.StringIO())
+    terminal = ShareTerminal(Home(tmp_path), console, "owner")
+    watch = LinkWatch(lambda reachability: terminal.on_link_state(bytes(32), reachability))
+    for state in [
+        "connecting",
+        "reachable",
+        "reachable",
+        "unreachable",
+        "connecting",
+        "unreachable",
+        "reachable",
+        "connecting",
+    ]:
+        watch.update(Reachability(AddressState(state)))
+    lines = [
+        (line["reachability"], "reachable" in line) for line in map(json.loads, console.out.getvalue().splitlines())
+    ]
+    assert lines == [("reachable", True), ("unreachable", False)] * 2
+
+
+def test_device_causes_a_probe_only_by_losing_the_last_connection_of_a_running_visit():
+    visit = DeviceSession(None, "", on_drop := Mock())
+
+    async def attend():
+        with visit.attended(), visit.attended():
+            pass
+        with visit.attended():
+            visit.end("revoked")
+
+    trio.run(attend)
+    on_drop.assert_called_once()

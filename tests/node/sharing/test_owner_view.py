@@ -4,17 +4,26 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
+from node.control.server import ControlServer
+from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import CONFIRMING, Level
 from node.sharing.host import owner_view
-from node.sharing.host.owner_view import OwnerView
+from node.sharing.host.host_commands import HostCommandHandler
+from node.sharing.host.links import LinkSharing
+from node.sharing.host.owner_view import UNREACHABLE, OwnerView
 from node.sharing.indicator import Question
 from node.sharing.indicator.view import SharedArea
+from node.sharing.links.link_onion import LinkApi
 from node.sharing.protocol import SharingMessageKind
+from node.tor.interface import LatestStatus, TorState, TorStatus
+from node.tor.onion import onion_of
 from pipeline.proofs.rights import CONTROL, Right
 from tests.node.sharing.test_desktop import KEYS, DesktopHarness, FakeGuest, desktop_harness
 from tests.node.sharing.test_host_commands import Owner
@@ -121,3 +130,34 @@ async def test_unanswered_request_stops_blocking_input_and_stays_open(
         while "suspended" in (rights := json.loads(await guest.expect(SharingMessageKind.RIGHTS))):
             pass
         assert (rights["allowed"], rights["asked"], view.view().question) == (["mouse"], ["paste"], None)
+
+
+@pytest.mark.parametrize("has_daemon", [False, True])
+async def test_drop_is_probed_and_the_outage_is_shown(tmp_path, has_daemon):
+    status = LatestStatus(TorStatus(TorState.UP))
+    tor = AsyncMock(status=lambda: status.now, changed=status.wait_for_change, request_probe=Mock())
+    own = None if has_daemon else SimpleNamespace(start=AsyncMock(return_value=tor), connected=AsyncMock())
+    async with desktop_harness() as stage, trio.open_nursery() as nursery:
+        if has_daemon:
+            LinkApi(tor).register(control := ControlServer(tmp_path))
+            await nursery.start(control.serve)
+        commands = HostCommandHandler(stage.desk, Mock(), Mock(), Mock(), Mock(), print)
+        indicator = OwnerView(commands, "", print, print)
+        nursery.start_soon(LinkSharing(Mock(desktop=stage.desk), KEYS[1], Mock(), None).run, Home(tmp_path), own)
+        await awaited("publication", lambda: tor.serve.called)
+        onion = onion_of(tor.serve.call_args.args[0].seed)
+        assert commands.to_json()["reachability"] == "connecting"
+
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(60_000)[0])
+        for state, cause in ("reachable", ""), ("unreachable", "the cause"), ("reachable", ""):
+            status.set(TorStatus(TorState.DEGRADED, onions=(onion,), outages={onion: cause} if cause else {}))
+            await awaited(state, lambda state=state: commands.to_json()["reachability"] == state)
+            assert commands.to_json()["problem"] == cause
+            assert (UNREACHABLE in indicator.view().notices) == bool(cause)
+        tor.request_probe.assert_not_called()
+        await guest.stream.aclose()
+        await awaited("probe", lambda: tor.request_probe.called)
+        tor.request_probe.assert_called_once_with(onion)
+        tor.withdraw.assert_not_called()
+        nursery.cancel_scope.cancel()

@@ -23,6 +23,7 @@ from node.tor.interface import (
     TorStatus,
 )
 from node.tor.onion import Onion, expand, onion_of
+from node.tor.reachability import AddressState, reachability_of
 from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
 from tests.node.tor.faketor import FakeTor, fake_tor
@@ -362,6 +363,37 @@ async def test_missing_descriptor_is_reported_and_republished_immediately(
             before = trio.current_time()
             assert (await until(tor, lambda status: status.state is TorState.UP)).onions == (onion,)
             assert trio.current_time() - before <= 60
+
+
+async def test_requested_probes_are_spaced_and_concern_one_address(autojump_clock):
+    seeds = [bytes([number]) * 32 for number in range(3)]
+    async with (
+        scripted(seeds) as (tor, fake, _),
+        socks_at(fake.control.with_name("no socks"), [b"\x00"] * 9) as dialled,
+    ):
+        link, _ = [await tor.serve(OnionService(seed, {80: NOWHERE})) for seed in seeds[:2]]
+        temporary = await tor.serve(OnionService(seeds[2], {80: NOWHERE}, is_temporary=True))
+        for _ in range(90):
+            tor.request_probe(link)
+            tor.request_probe(temporary)
+            await trio.sleep(1)
+        assert len(dialled) == 2
+        await trio.sleep(300)
+        assert [line for line in fake.lines if "HSFETCH" in line] == [f"HSFETCH {link}"] * 3
+
+
+async def test_outage_shows_before_the_probe_fails_and_lasts_until_one_succeeds(autojump_clock):
+    seeds = [bytes([number]) * 32 for number in range(2)]
+    async with (
+        scripted(seeds, TorLimits(probe_s=5000)) as (tor, fake, _),
+        socks_at(fake.control.with_name("no socks"), [None, *[b"\xf2"] * 5, b"\x00"]) as dialled,
+    ):
+        onions = [await tor.serve(OnionService(seed, {80: NOWHERE})) for seed in seeds]
+        tor.request_probe(onions[0])
+        await trio.sleep(46)
+        assert [reachability_of(tor.status(), onion).state for onion in onions] == ["unreachable", "reachable"]
+        await until(tor, lambda status: reachability_of(status, onions[0]).state is AddressState.REACHABLE)
+        assert (len(dialled), len(fake.streams)) == (7, 2)  # reconnecting to tor alone did not end the outage
 
 
 async def test_descriptor_check_waits_for_slow_directories(
