@@ -244,8 +244,11 @@ class Browser:
     async def resize(self, width: int, height: int) -> None:
         """Set the size of the page's viewport. Requires Chromium."""
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
-        command = {"cmd": "Emulation.setDeviceMetricsOverride", "params": size}
-        await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
+        await self.devtools("Emulation.setDeviceMetricsOverride", **size)
+
+    async def devtools(self, command: str, **parameters: Any) -> None:
+        """Run a command of the DevTools protocol (Chromium only)."""
+        await self._ask("POST", f"{self._session}/goog/cdp/execute", {"cmd": command, "params": parameters})
 
     async def print(self) -> bytes:
         """Print the page, and return it as PDF (Chromium only)."""
@@ -254,14 +257,7 @@ class Browser:
     async def emulate(self, scheme: str, media: str = "screen") -> None:
         """Apply the styles of a colour scheme, light or dark, and of a media type (Chromium only)."""
         wanted = {"media": media, "features": [{"name": "prefers-color-scheme", "value": scheme}]}
-        command = {"cmd": "Emulation.setEmulatedMedia", "params": wanted}
-        await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
-
-    async def compose(self, text: str) -> None:
-        """Leave text unfinished in the focused field, as an input method does (Chromium only)."""
-        wanted = {"text": text, "selectionStart": len(text), "selectionEnd": len(text)}
-        command = {"cmd": "Input.imeSetComposition", "params": wanted}
-        await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
+        await self.devtools("Emulation.setEmulatedMedia", **wanted)
 
     async def _act(self, *sources: dict[str, Any]) -> None:
         await self._ask("POST", f"{self._session}/actions", {"actions": sources})

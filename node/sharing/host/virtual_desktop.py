@@ -31,10 +31,14 @@ from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import install_command
 
 MANAGERS: Final = ("openbox", "x-window-manager")
-_XTERM_PASTE: Final = "XTerm*VT100.translations: #override Ctrl Shift <Key>V: insert-selection(CLIPBOARD)"
+_XTERM_KEYS: Final = (
+    r"XTerm*VT100.translations: #override Ctrl Shift <Key>V: insert-selection(CLIPBOARD)"
+    # Selecting has already copied. These keys would interrupt the program or type an escape sequence.
+    r"\n Ctrl Shift <Key>C: ignore()\n Ctrl <Key>Insert: ignore()"
+)
 TERMINALS: Final = (
     # By default xterm uses the primary selection, which guests can neither fill nor read.
-    f"xterm -fa Monospace -fs 11 -xrm 'XTerm*selectToClipboard: true' -xrm '{_XTERM_PASTE}'",
+    f"xterm -fa Monospace -fs 11 -xrm 'XTerm*selectToClipboard: true' -xrm '{_XTERM_KEYS}'",
     "x-terminal-emulator",
 )
 BACKGROUND: Final = 0x2F4F6F

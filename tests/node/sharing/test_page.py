@@ -85,7 +85,7 @@ async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
         with trio.fail_after(LIMIT_S):
             while sum(one[1] for one in desk.actions if one[0] == "w") < 3:
                 await trio.sleep(0.02)
-        assert {one[0] for one in desk.actions} == {"w"}
+        assert {one[0] for one in desk.actions} == {"m", "w"}
         await page.touch([(400, 400), (300, 400)], [(500, 400), (600, 400)])
         assert await page.run("return lucid.zoom") > 2
         desk.actions.clear()

@@ -3,6 +3,7 @@
 // The guest's clipboard is sent only when it is the one to be pasted and pasting is allowed; if in doubt, it is not
 // sent. A button shows which clipboard is next, and switches to the other.
 import { onClick, setText, setVisible } from "../dom.ts"
+import { isCommandCtrl } from "../input/modifiers.ts"
 import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { onJson, send } from "../visit/connection.ts"
@@ -103,7 +104,8 @@ function showSource(): void {
 
 function switchSource(): void {
   preferDesktop(!pastesDesktop())
-  showHint(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+  const shortcut = isCommandCtrl() ? "Cmd+V" : "Ctrl+V"
+  showHint(`press ${shortcut} to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
 }
 
 export function setUpClipboardSource(): void {

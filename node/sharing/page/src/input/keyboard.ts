@@ -5,7 +5,7 @@ import { noteShortcut } from "../clipboard/source.ts"
 import { keyboardField } from "../dom.ts"
 import { act } from "./actions.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
-import { heldModifiers, isAnyLatched, releaseLatched, tap, withLatched } from "./modifiers.ts"
+import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
 
 /** Phone keyboards report no Backspace key, so they need something to delete. */
 const PLACEHOLDER = "\u200b"
@@ -29,7 +29,6 @@ const US_SYMBOLS: Record<string, string> = {
   Period: ".>",
   Slash: "/?",
 }
-const IS_APPLE = /Mac|iPhone|iPad/.test(navigator.platform)
 
 const typedText = (): string => keyboardField.value.replaceAll(PLACEHOLDER, "")
 const isCharacter = (key: string): boolean => [...key].length === 1
@@ -69,14 +68,17 @@ function onKeyDown(event: KeyboardEvent): void {
   if (!isForDesktop(event)) return
   const held = heldModifiers(event)
   finishPaste()
-  const isAlone = event.key in TAPS && held.replace(event.key === "Alt" ? "a" : "m", "") === ""
+  const isCommand = event.key === "Meta" && isCommandCtrl()
+  const isAlone = event.key in TAPS && !isCommand && held.replace(event.key === "Alt" ? "a" : "m", "") === ""
   tap.key = isAlone && (tap.key || !event.repeat) ? event.key : ""
   if (event.isComposing || IGNORED_KEYS.includes(event.key)) return
   if (typesText(event) && !isAnyLatched()) return
   const key = shortcutKey(event)
   if (!isAnyLatched() && startPaste(key, held)) return // the browser's `paste` event follows
   event.preventDefault()
-  stroke(key, held)
+  // Cmd+C only ever means "copy". So does Ctrl+Insert, whereas Ctrl+C would interrupt the program in a terminal.
+  const isCommandCopy = key === "c" && withLatched(held) === "c" && event.metaKey && !event.ctrlKey
+  stroke(isCommandCopy ? "Insert" : key, held)
 }
 
 function onKeyUp(event: KeyboardEvent): void {
@@ -91,12 +93,21 @@ function onKeyUp(event: KeyboardEvent): void {
 
 function onText(event: Event): void {
   if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
+  else if (isAnyLatched())
+    setTimeout(commitComposition, 0) // a phone composes even the letter of a shortcut
+  else showComposition()
+}
+
+/** Show the field while it holds unfinished text. An input method puts its candidates next to it. */
+function showComposition(): void {
+  keyboardField.className = typedText() ? "composition overlay" : "offstage"
 }
 
 function sendTyped(): void {
   const typed = typedText()
   const isDeleted = !keyboardField.value
   keyboardField.value = PLACEHOLDER
+  showComposition()
   if (isCharacter(typed) && isAnyLatched())
     stroke(typed) // an on-screen keyboard reports no keys
   else if (typed) act(["t", typed])

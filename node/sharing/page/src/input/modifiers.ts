@@ -1,7 +1,11 @@
 // The modifier keys: those that the guest holds, and those latched in the Keys panel because Tor Browser hides Alt.
+import { element, setVisible } from "../dom.ts"
+import { recall, remember } from "../storage.ts"
 
 const LETTERS = ["c", "a", "s", "m"]
+export const IS_APPLE = /Mac|iPhone|iPad/.test(navigator.platform)
 
+const commandToggle = element("command", HTMLInputElement)
 const latchButtons = [...document.querySelectorAll<HTMLElement>("[data-modifier]")]
 const latched = new Set<string>()
 
@@ -9,10 +13,12 @@ const latched = new Set<string>()
 export const tap = { key: "" }
 
 export const isAnyLatched = (): boolean => latched.size > 0
+export const isCommandCtrl = (): boolean => IS_APPLE && commandToggle.checked
 
 /** Return the modifiers that are down during an event, as the protocol's letters. */
 export function heldModifiers(event: MouseEvent | KeyboardEvent): string {
-  const isDown = [event.ctrlKey, event.altKey, event.shiftKey, event.metaKey]
+  const isCommand = event.metaKey && isCommandCtrl()
+  const isDown = [event.ctrlKey || isCommand, event.altKey, event.shiftKey, event.metaKey && !isCommand]
   return LETTERS.filter((_, at) => isDown[at]).join("")
 }
 
@@ -32,6 +38,9 @@ function show(): void {
 }
 
 export function setUpModifiers(): void {
+  setVisible("command-choice", IS_APPLE)
+  commandToggle.checked = recall("command") !== "super"
+  commandToggle.addEventListener("change", () => remember("command", commandToggle.checked ? "ctrl" : "super"))
   for (const button of latchButtons)
     button.addEventListener("click", () => {
       const letter = button.dataset.modifier ?? ""

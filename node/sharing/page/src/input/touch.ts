@@ -1,10 +1,18 @@
-// One finger: a tap clicks, a long press right-clicks, and a drag holds the left button. Two fingers scroll or zoom.
-import { desktopPosition, type Point, panBy, zoomBy } from "../video/view.ts"
+// One finger: a tap clicks, a long press right-clicks, and a drag holds the left button. Two fingers scroll, zoom, or
+// move a picture that is larger than its room.
+import { showHint } from "../notices.ts"
+import { canPan, desktopPosition, type Point, panBy, zoomBy } from "../video/view.ts"
+import { may } from "../visit/state.ts"
 import { movePointer, turnWheel } from "./actions.ts"
-import { isAnyPressed, press, releaseButtons } from "./mouse.ts"
+import { cancelDrag, isAnyPressed, press, releaseButtons } from "./mouse.ts"
 
 const LONG_PRESS_MS = 500
 const STILL_PX = 10
+/** A finger that comes down this soon after a tap, and this close to it, means the same pixel. */
+const DOUBLE_TAP_MS = 300
+const DOUBLE_TAP_PX = 20
+/** Two fingers never land at once, so the first starts no drag for this long. */
+const SECOND_FINGER_MS = 100
 /** The movement that makes one step of the wheel. */
 const STEP_PX = 30
 
@@ -14,70 +22,104 @@ interface Finger {
 }
 
 const fingers = new Map<number, Finger>()
-/** Where the only finger came down, as long as it can still click or drag. */
-let start: Point | null = null
+/** Whether there is only one finger, and it can still click or drag. */
+let canClick = false
 let longPress = 0
-let gesture: "scroll" | "zoom" | "" = ""
+let gesture: "scroll" | "pan" | "zoom" | "" = ""
+/** When the newest finger came down. */
+let landedAt = 0
+let lastTap: { point: Point; at: number } | null = null
+let hasExplained = false
 
 const minus = ([x, y]: Point, [a, b]: Point): Point => [x - a, y - b]
 const middle = ([x, y]: Point, [a, b]: Point): Point => [(x + a) / 2, (y + b) / 2]
 const distance = (a: Point, b: Point): number => Math.hypot(...minus(a, b))
 
 /** Tell whether two fingers move in the same direction or apart. One of them may be still. */
-function detectGesture(one: Finger, other: Finger): typeof gesture {
-  const a = minus(one.now, one.from)
+function detectGesture(moving: Finger, before: Point, other: Finger, hasRested: boolean): typeof gesture {
+  const a = minus(moving.now, moving.from)
   const b = minus(other.now, other.from)
   const lengths = [Math.hypot(...a), Math.hypot(...b)]
-  if (Math.min(...lengths) > STILL_PX) return a[0] * b[0] + a[1] * b[1] > 0 ? "scroll" : "zoom"
-  return Math.max(...lengths) > 4 * STILL_PX ? "zoom" : ""
+  // Fingers are reported in turn, so in a fast swipe the other seems still until this one is reported again.
+  if (Math.min(...lengths) <= STILL_PX) return distance(before, moving.from) > 4 * STILL_PX ? "zoom" : ""
+  if (a[0] * b[0] + a[1] * b[1] <= 0) return "zoom"
+  return canPan(middle(a, b)) && !hasRested ? "pan" : "scroll"
 }
 
-function onTwoFingers(moving: Finger, before: Point, other: Finger): void {
-  gesture ||= detectGesture(moving, other)
+function onTwoFingers(moving: Finger, before: Point, other: Finger, at: number): void {
+  const origin = middle(moving.from, other.from)
   const centre = middle(moving.now, other.now)
-  const [x, y] = minus(centre, middle(before, other.now))
-  if (gesture === "zoom") zoomBy(distance(moving.now, other.now) / (distance(before, other.now) || 1), centre)
-  else if (gesture && !panBy([x, y])) turnWheel(-x / STEP_PX, -y / STEP_PX)
+  const [x, y] = minus(centre, gesture ? middle(before, other.now) : origin)
+  const span = gesture ? distance(before, other.now) : distance(moving.from, other.from)
+  gesture ||= detectGesture(moving, before, other, at - landedAt >= LONG_PRESS_MS)
+  if (gesture === "zoom") zoomBy(distance(moving.now, other.now) / (span || 1), centre)
+  else if (gesture === "scroll") {
+    movePointer(desktopPosition(origin))
+    turnWheel(-x / STEP_PX, -y / STEP_PX)
+  } else if (gesture === "pan") {
+    panBy([x, y])
+    if (!hasExplained && may("mouse")) showHint("to scroll a window, rest two fingers on it before you move them")
+    hasExplained = true
+  }
 }
 
-function onOneFinger(from: Point, now: Point, isLifted: boolean): void {
-  if (!isAnyPressed() && (isLifted || distance(now, from) > STILL_PX)) {
+function onTap(point: Point, at: number): void {
+  const recent = lastTap && landedAt - lastTap.at <= DOUBLE_TAP_MS ? lastTap.point : point
+  lastTap = { point: distance(recent, point) <= DOUBLE_TAP_PX ? recent : point, at }
+  movePointer(desktopPosition(lastTap.point))
+  press(1, true, "", at)
+  press(1, false, "", at)
+}
+
+function onOneFinger({ from, now }: Finger, isLifted: boolean, at: number): void {
+  if (!isAnyPressed() && distance(now, from) > STILL_PX) {
     clearTimeout(longPress)
+    if (!isLifted && at - landedAt < SECOND_FINGER_MS) return
     movePointer(desktopPosition(from))
-    press(1, true)
+    press(1, true, "", at)
   }
   if (isAnyPressed()) movePointer(desktopPosition(now))
+  else if (isLifted) onTap(from, at)
 }
 
-function onFingerDown(id: number, at: Point): void {
-  fingers.set(id, { from: at, now: at })
+/** End what a single finger has begun, without a click or a drop. */
+function abandonOneFinger(): void {
   clearTimeout(longPress)
-  releaseButtons()
+  cancelDrag()
+  canClick = false
+}
+
+function onFingerDown(id: number, point: Point, at: number): void {
+  abandonOneFinger()
+  for (const finger of fingers.values()) finger.from = finger.now
+  fingers.set(id, { from: point, now: point })
+  landedAt = at
   gesture = ""
-  start = fingers.size === 1 ? at : null
-  if (!start) return
+  canClick = fingers.size === 1
+  if (!canClick) return
   longPress = setTimeout(() => {
-    movePointer(desktopPosition(at))
+    movePointer(desktopPosition(point))
     press(3, true)
     releaseButtons()
-    start = null
+    canClick = false
   }, LONG_PRESS_MS)
 }
 
 /** Handle any pointer event of a finger. */
-export function onTouch(event: PointerEvent): void {
-  const at: Point = [event.clientX, event.clientY]
-  const finger = fingers.get(event.pointerId)
-  if (event.type === "pointerdown") onFingerDown(event.pointerId, at)
-  if (event.type === "pointerdown" || !finger) return
+export function onTouch({ type, pointerId, clientX, clientY, timeStamp }: PointerEvent): void {
+  const finger = fingers.get(pointerId)
+  if (type === "pointerdown") onFingerDown(pointerId, [clientX, clientY], timeStamp)
+  if (type === "pointerdown" || !finger) return
   const before = finger.now
-  finger.now = at
+  finger.now = [clientX, clientY]
   const [first, second] = fingers.values()
-  if (first && second) {
-    if (finger === first || finger === second) onTwoFingers(finger, before, finger === first ? second : first)
-  } else if (start) onOneFinger(start, at, event.type === "pointerup")
-  if (event.type === "pointermove") return
+  if (type === "pointercancel") abandonOneFinger()
+  else if (first && second) {
+    if (finger === first || finger === second)
+      onTwoFingers(finger, before, finger === first ? second : first, timeStamp)
+  } else if (canClick) onOneFinger(finger, type === "pointerup", timeStamp)
+  if (type === "pointermove") return
   clearTimeout(longPress)
   releaseButtons()
-  fingers.delete(event.pointerId)
+  fingers.delete(pointerId)
 }

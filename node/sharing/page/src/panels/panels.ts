@@ -27,6 +27,7 @@ export const isOpen = (panel: Panel): boolean => current === panel
 export function openPanel(panel: Panel | null): void {
   current = panel
   if (panel !== "keys-panel") releaseLatched()
+  document.body.classList.toggle("with-keys", panel === "keys-panel")
   setVisible("panels", panel !== null)
   for (const name of names) {
     setVisible(name, name === panel)

@@ -1,6 +1,6 @@
 // The Keys panel: keys that a phone lacks, and shortcuts that the guest's own browser or desktop would intercept.
-import { byId, create } from "../dom.ts"
-import { stroke } from "../input/keyboard.ts"
+import { byId, create, keyboardField } from "../dom.ts"
+import { commitComposition, stroke } from "../input/keyboard.ts"
 
 /** A button's label, the key that it sends, and the modifiers. */
 type Key = [label: string, key: string, modifiers?: string]
@@ -37,7 +37,16 @@ const GROUPS: Record<string, Key[]> = {
   ],
 }
 
+/** Leave the focus in the typing field, without which a phone closes its keyboard. */
+function keepKeyboard(event: MouseEvent): void {
+  if (document.activeElement !== keyboardField) return
+  event.preventDefault()
+  commitComposition()
+}
+
 export function setUpSpecialKeys(): void {
+  for (const id of ["keys", "keys-panel", "panel-close", "continue"])
+    byId(id).addEventListener("mousedown", keepKeyboard)
   for (const [id, keys] of Object.entries(GROUPS))
     byId(id).append(...keys.map(([label, key, held]) => create("button", { onclick: () => stroke(key, held) }, label)))
 }

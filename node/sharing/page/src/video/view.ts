@@ -1,6 +1,7 @@
 // How the canvas is shown: fitted or at 1:1, zoomed by fingers, one monitor or all, and in full screen.
 import { byId, canvas, element, onClick, setVisible, stage } from "../dom.ts"
 import { showHint } from "../notices.ts"
+import { recall, remember } from "../storage.ts"
 import { onJson } from "../visit/connection.ts"
 import { Kind, type Monitor } from "../visit/protocol.ts"
 
@@ -32,6 +33,15 @@ export function fit(): void {
   const fitting = Math.min(room.width / canvas.width, room.height / canvas.height) * pixelRatio()
   const scale = isActualSize || (fitting >= 1 && fitting < SHARP_SCALE) ? 1 : fitting
   canvas.style.width = `${(canvas.width * scale) / pixelRatio()}px`
+  zoomBy(1, [0, 0])
+}
+
+/** Turn smoothing off if each of the desktop's pixels covers a whole number of the screen's. */
+function chooseSmoothing(): void {
+  // A ratio of 2 may be Tor Browser's on an ordinary screen, so the scale has to be whole for both.
+  const screenWidth = canvas.getBoundingClientRect().width * (devicePixelRatio === 2 ? 1 : devicePixelRatio)
+  const isWhole = Math.abs(screenWidth - Math.round(screenWidth / canvas.width) * canvas.width) < 1
+  canvas.style.imageRendering = isWhole ? "pixelated" : ""
 }
 
 /** Return the desktop's pixel under a position in the window. */
@@ -70,24 +80,34 @@ export function isFullyVisible(): boolean {
 export function zoomBy(factor: number, [x, y]: Point): void {
   const next = Math.max(1, Math.min(ZOOM_MAX, zoom * factor))
   const { left, top, width, height } = canvas.getBoundingClientRect()
-  const along = (shifted: number, fromCentre: number, size: number) => {
-    const room = ((size / zoom) * (next - 1)) / 2
-    return Math.max(-room, Math.min(room, shifted + fromCentre * (1 - next / zoom)))
+  const along = (shifted: number, fromCentre: number, size: number, room: number) => {
+    const overhang = Math.max(0, size * next - Math.max(size, room)) / 2
+    return Math.max(-overhang, Math.min(overhang, shifted + fromCentre * (1 - next / zoom)))
   }
-  shift = [along(shift[0], x - left - width / 2, width), along(shift[1], y - top - height / 2, height)]
+  shift = [
+    along(shift[0], x - left - width / 2, width / zoom, stage.clientWidth),
+    along(shift[1], y - top - height / 2, height / zoom, stage.clientHeight),
+  ]
   zoom = next
-  canvas.style.transform = `translate(${shift[0]}px, ${shift[1]}px) scale(${zoom})`
+  canvas.style.transform = zoom > 1 ? `translate(${shift[0]}px, ${shift[1]}px) scale(${zoom})` : ""
+  chooseSmoothing()
 }
 
-/** Move a picture that is larger than its room, and return whether it is. */
-export function panBy([x, y]: Point): boolean {
-  if (zoom > 1) {
-    shift = [shift[0] + x, shift[1] + y]
-    zoomBy(1, [0, 0])
-    return true
-  }
-  stage.scrollBy(-x, -y)
-  return isActualSize && (stage.scrollWidth > stage.clientWidth || stage.scrollHeight > stage.clientHeight)
+/** Return whether moving the picture in a movement's main direction would show more of it. */
+export function canPan([x, y]: Point): boolean {
+  const shown = canvas.getBoundingClientRect()
+  const room = stage.getBoundingClientRect()
+  const hiddenAcross = x > 0 ? room.left - shown.left : shown.right - room.right
+  const hiddenDown = y > 0 ? room.top - shown.top : shown.bottom - room.bottom
+  return (Math.abs(x) > Math.abs(y) ? hiddenAcross : hiddenDown) >= TOLERANCE_PX
+}
+
+/** Move a picture that is larger than its room. */
+export function panBy([x, y]: Point): void {
+  const wanted: Point = [shift[0] + x, shift[1] + y]
+  shift = wanted
+  zoomBy(1, [0, 0])
+  if (isActualSize) stage.scrollBy(shift[0] - wanted[0], shift[1] - wanted[1])
 }
 
 function toggleActualSize(): void {
@@ -105,14 +125,16 @@ async function toggleFullScreen(): Promise<void> {
 }
 
 function setMonitors(all: Monitor[]): void {
+  if (JSON.stringify(all) === JSON.stringify(monitors)) return // the guest may have the list open
   monitors = all
   const names = all.length > 1 ? ["All monitors", ...all.map((one) => one.name)] : []
-  monitorList.replaceChildren(...names.map((name) => new Option(name)))
+  monitorList.replaceChildren(...names.map((name) => new Option(name, name, false, name === recall("monitor"))))
   monitorList.hidden = !names.length
 }
 
 export function setUpView(): void {
   onJson(Kind.monitors, setMonitors)
+  monitorList.addEventListener("change", () => remember("monitor", monitorList.value))
   new ResizeObserver(fit).observe(stage)
   addEventListener("resize", fit) // the pixel ratio may have changed
   onClick("scale", toggleActualSize)
