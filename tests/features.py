@@ -121,6 +121,7 @@ COSTLY_FILES: Final = (
     "tests/node/sessions/test_small_networks.py",
     "tests/node/sharing/test_typing.py",
     "tests/node/sharing/test_x11_input.py",
+    "tests/node/sharing/test_x11_order.py",
     "tests/node/store/test_contract.py",
     "tests/node/store/test_mongo.py",
     "tests/node/test_entrypoint.py",
