@@ -12,7 +12,7 @@ BITS, SQUARE = 24, 16
 """The counter is a row of black and white squares in the bottom left corner, above a row with its complement."""
 TICK_S: Final = 0.5
 FROZEN_S: Final = 15.0
-"""The age at which a frame counts as frozen, not counting the time in which the link was stalled."""
+"""The age at which a frame counts as frozen, not counting the time in which the link or the desktop was held up."""
 UNMARKED_S: Final = 8.0
 """The age at which a frame must be marked as stale."""
 _READ: Final = f"""
@@ -32,6 +32,8 @@ class PictureWatch:
         self.drawn = list[float]()
         """When each value of the counter appeared on the owner's screen."""
         self.stalls = list[tuple[float, float]]()
+        self.halts = list[tuple[float, float]]()
+        """When the owner's X server or window manager was stopped."""
         self.recoveries = list[float]()
         """For each stall, the seconds from its end until the guest saw the screen of that moment."""
         self.ages = list[float]()
@@ -44,12 +46,20 @@ class PictureWatch:
         self._shown, self.is_stale = max(self._shown, value), is_stale
         replaced = min(now, self.drawn[self._shown + 1]) if self._shown + 1 < len(self.drawn) else now
         age = now - replaced
-        stalled = sum(max(0, min(end, now) - max(start, replaced)) for start, end in self.stalls)
+        stalled = self.held_up_s(replaced, now)
         self.ages.append(age)
         state = f"the guest sees the counter at {value} and the owner at {len(self.drawn) - 1}, {age:.1f} s later"
         assert age - stalled < FROZEN_S, f"the picture is frozen: {state}"
         assert is_stale or age < UNMARKED_S, f"an old picture is not marked as stale: {state}"
         self.recoveries += [now - end for _, end in self.stalls[len(self.recoveries) :] if end <= replaced]
+
+    def held_up_s(self, since: float, until: float) -> float:
+        """Return how much of an interval had a stall, a halt or both."""
+        total = 0.0
+        for start, end in sorted(self.stalls + self.halts):
+            total += max(0, min(end, until) - max(start, since))
+            since = max(since, end)
+        return total
 
     async def run_counter(self, display: str) -> None:
         width, height = BITS * SQUARE, 2 * SQUARE
@@ -66,7 +76,7 @@ class PictureWatch:
                 pixmap.fill_rectangle(black, 0, 0, width, height)
                 pixmap.poly_fill_rectangle(white, squares)
                 window.copy_area(black, pixmap, 0, 0, width, height, 0, 0)  # in one step, so no frame has half of it
-                connection.sync()
+                await trio.to_thread.run_sync(connection.sync)  # the server may be halted
                 while connection.pending_events():
                     connection.next_event()
                 self.drawn.append(trio.current_time())

@@ -1,9 +1,10 @@
-"""One round of the shared-desktop soak test, and its rules for detecting frozen video."""
+"""One round of the shared-desktop soak test, and its rules for detecting frozen video and needless losses."""
 
 import pytest
+import trio
 
 from tests.system.freezes import PictureWatch
-from tests.system.workday import run
+from tests.system.workday import Workday, run
 
 pytestmark = pytest.mark.system
 
@@ -19,6 +20,17 @@ def watch_with_a_stall() -> PictureWatch:
     watch = PictureWatch()
     watch.drawn, watch.stalls = [float(second) for second in range(100)], [(10.0, 20.0)]
     return watch
+
+
+async def test_only_a_long_hold_up_justifies_a_loss(autojump_clock, tmp_path) -> None:
+    day = Workday(0, 1, "chromium", tmp_path, print, watch_with_a_stall())
+    await trio.sleep_until(40)
+    day.watch.halts.append((15, 21))
+    with pytest.raises(AssertionError, match=r"lost after 11\.0 s"):
+        day.judge_loss("it is old")
+    day.watch.halts.append((22, 28))
+    day.judge_loss("it is old")
+    assert day.losses == 1
 
 
 def test_recovery_time_after_stall_is_measured() -> None:

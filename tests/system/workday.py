@@ -2,21 +2,25 @@
 
 A guest types, scrolls and uses the clipboard in a real browser window, against `share` and `connect` on two real nodes
 of a private Tor network. Each circuit has a round trip of 300 to 1,500 ms. All of them stall together for up to 10 s,
-and single ones are closed or frozen for good. The check passes if the video never freezes, the document in the owner's
-editor equals the source after every round, and `verify --seen` passes.
+and single ones are closed or frozen for good. The owner's X server and window manager are halted for up to 6 s, and
+sometimes for so long that input must be lost. The check passes if the video never freezes, no ordinary stall or halt
+loses input, the document in the owner's editor equals the source after every round (after a loss: up to the key that
+the viewer reports), and `verify --seen` passes.
 """
 
 import argparse
 import random
 import secrets
 import shutil
+import socket
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
@@ -28,7 +32,9 @@ from node.network_spec.network_file import TIMINGS, Mode
 from node.testbed.tor_network import tor_network
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
+from pipeline.sources.x11.display import open_display
 from tests.browser import Browser
+from tests.injecting import stopped
 from tests.system.freezes import PictureWatch, shows_counter
 from tests.system.homes import Homes, typed
 from tests.system.slow_link import DIRECTIONS, SlowLink, slow_link
@@ -42,6 +48,15 @@ SCREEN: Final = (640, 400)
 STALL_S: Final = (1.0, 10.0)
 BETWEEN_STALLS_S: Final = (3.0, 40.0)
 BETWEEN_BREAKS_S: Final = (5.0, 60.0)
+HALT_S: Final = (0.5, 6.0)
+LONG_HALT_S: Final = 25.0
+LONG_HALT_EVERY: Final = 12
+BETWEEN_HALTS_S: Final = (2.0, 30.0)
+AGE_LIMIT_S: Final = 20.0
+ORDINARY_S: Final = 12.0
+"""Input may be lost only if more of AGE_LIMIT_S was held up. The rest is for round trips and a change of circuit."""
+UNNOTICED_S: Final = 60
+"""How long the typist can work on without noticing a loss."""
 OWNER, GUEST = 0, 1
 
 
@@ -57,6 +72,7 @@ class Workday:
     watch: PictureWatch = field(default_factory=PictureWatch)
     counts: dict[str, int] = field(default_factory=dict)
     broken: Counter[str] = field(default_factory=Counter)
+    losses: int = 0
     worked_s: float = 0
     saved: int = 0
     signed: int = 0
@@ -66,12 +82,22 @@ class Workday:
         """Return a separate random generator for each task, so that timing does not change its values."""
         return random.Random(f"{self.seed} {purpose}")
 
+    def judge_loss(self, reason: str) -> None:
+        """Count a loss that the viewer reports. Raises AssertionError if nothing justifies it."""
+        ends = [trio.current_time() - ago for ago in range(UNNOTICED_S)]
+        held_up = max(self.watch.held_up_s(end - AGE_LIMIT_S, end) for end in ends)
+        description = f"input was lost after {held_up:.1f} s of stalls and halts, because {reason}"
+        assert held_up > ORDINARY_S, description
+        self.losses += 1
+        self.report(description)
+
     def figures(self) -> str:
         stalls, recoveries = [end - start for start, end in self.watch.stalls], self.watch.recoveries or [0]
         work = ", ".join(f"{self.counts.get(name, 0):,} {name}" for name in ("keys", "pastes", "copies", "scrolls"))
         return (
             f"{self.worked_s / 60:.1f} min, {work}, {self.saved:,} characters saved exactly; "
             f"{self.broken['closed']} circuits closed and {self.broken['frozen']} frozen; "
+            f"{len(self.watch.halts)} halts, {self.losses} reported losses; "
             f"{len(stalls)} stalls of {sum(stalls):.0f} s in all (longest {max(stalls, default=0):.1f} s), "
             f"picture back after {statistics.median(recoveries):.1f} s (median), {max(recoveries):.1f} s (worst)"
         )
@@ -120,7 +146,7 @@ async def stall_at_random(day: Workday, link: SlowLink) -> None:
 
 
 async def break_at_random(day: Workday, link: SlowLink) -> None:
-    """Close or freeze a circuit, mostly the one in use. The last is spared: a new connection may discard input."""
+    """Close or freeze a circuit, mostly the one in use. The last is spared: a new one can take a minute."""
     draw = day.draw("breaks")
     while True:
         circuits = await awaited("spare circuit", lambda: link.desktop_circuits()[1:] and link.desktop_circuits(), 600)
@@ -133,6 +159,26 @@ async def break_at_random(day: Workday, link: SlowLink) -> None:
         await trio.sleep(draw.uniform(*BETWEEN_BREAKS_S))
 
 
+def server_pid(display: str) -> int:
+    with closing(open_display(display)) as connection:
+        return struct.unpack("3i", connection.display.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
+
+
+async def halt_at_random(day: Workday, server: int, manager: int) -> None:
+    """Halt the window manager for the first click, and then either process. Even a short run has a long halt."""
+    draw = day.draw("halts")
+    process, seconds = manager, 2.0
+    while True:
+        day.watch.halts.append((trio.current_time(), trio.current_time() + seconds))
+        with stopped(process):
+            await trio.sleep(seconds)
+        await trio.sleep(draw.triangular(*BETWEEN_HALTS_S, BETWEEN_HALTS_S[0]))
+        process, seconds = draw.choice((server, manager)), draw.uniform(*HALT_S)
+        turn, position = divmod(len(day.watch.halts), LONG_HALT_EVERY)
+        if position == 5:
+            process, seconds = (server, manager)[turn % 2], LONG_HALT_S
+
+
 async def drain(running: Program) -> None:
     """Keep a program's pipe from filling up, and fail if the program ends."""
     while True:
@@ -140,17 +186,17 @@ async def drain(running: Program) -> None:
             await running.until("\0")
 
 
-async def work(day: Workday, link: SlowLink, window: Window, typist: Typist) -> None:
+async def work(day: Workday, link: SlowLink, window: Window, typist: Typist, processes: tuple[int, int]) -> None:
     with within(lambda: "the guest sees no live picture"):
         while not await shows_counter(window.page):
             await trio.sleep(0.2)
-    await typist.start()
     start, day.counts = trio.current_time(), typist.counts
     async with trio.open_nursery() as watching:
         watching.start_soon(day.watch.run_reader, window.page)
         async with trio.open_nursery() as stalling:
             stalling.start_soon(stall_at_random, day, link)
             stalling.start_soon(break_at_random, day, link)
+            stalling.start_soon(halt_at_random, day, *processes)
             while not (day.saved and day.broken) or day.worked_s < day.seconds:
                 await typist.work_one_round()
                 day.saved, day.worked_s = len(typist.source) - len(PREAMBLE), trio.current_time() - start
@@ -181,7 +227,7 @@ async def hold_session(day: Workday) -> None:
         for number in (OWNER, GUEST):
             await enter(homes.daemon(number))
         display, document = await enter(virtual_display(*SCREEN)), day.folder / "document.txt"
-        await enter(window_manager(display))
+        processes = server_pid(display), await enter(window_manager(display))
         await enter(editor(display, document))
         window = await enter(windowed(day.browser))
         serialise_scripts(window.page)
@@ -197,7 +243,8 @@ async def hold_session(day: Workday) -> None:
                 nursery.start_soon(day.watch.run_counter, display)
                 nursery.start_soon(drain, sharing)
                 nursery.start_soon(drain, visiting)
-                await work(day, link, window, Typist(window, display, document, day.draw("text")))
+                typist = Typist(window, display, document, day.draw("text"), day.judge_loss)
+                await work(day, link, window, typist, processes)
                 nursery.cancel_scope.cancel()
         except* AssertionError:
             for name, screen in (("owner", display), ("guest", window.display)):
