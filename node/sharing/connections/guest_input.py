@@ -223,7 +223,7 @@ class GuestInput:
                     self.queue.note_applied(stream, step, trio.current_time())
             except InputRefusedError as error:
                 step = Lose(str(error))
-        if isinstance(step, Lose) and not stream.lost:
+        if isinstance(step, Lose):
             await self._lose(guest, stream, step.reason)
         self._report(guest)
         return is_applied
@@ -233,7 +233,12 @@ class GuestInput:
         desktop = self._desktop
         desktop.broadcast.note_input()
         if event is FETCH:
-            if not await desktop.clipboard.wait_until_pasted():
+            try:
+                is_fetched = await desktop.clipboard.wait_until_pasted()
+            except trio.Cancelled:  # the clipboard withdraws the text
+                stream.interruption = DISCONNECTED
+                raise
+            if not is_fetched:
                 raise InputRefusedError(NOT_PASTED)
         elif event.kind == "p":
             if not await desktop.paste(guest, stream.pasted + event.values[0]):

@@ -74,7 +74,6 @@ class InputQueue:
         self.dragging: InputStream | None = None
         """The stream that holds a button down."""
         self._buttons = set[int]()
-        self._cancelled = dict[InputStream, str]()
         self._pointer: InputEvent | None = None
         self._press: _Press | None = None
         self._frames = OrderedDict[int, float]()
@@ -143,14 +142,14 @@ class InputQueue:
     def cancel_drag(self, reason: str = "") -> None:
         """Note that the buttons are released. With a reason, the next step of the stream that held them is a loss."""
         if self.dragging and reason:
-            self._cancelled[self.dragging] = reason
+            self.dragging.interruption = reason
         self._buttons.clear()
         self.dragging = self._pointer = self._press = None
 
     def is_pending(self, stream: InputStream) -> bool:
         """Return whether a stream can have a next step without further input."""
         is_settling = stream is self._actor and not self._state.is_settled
-        return bool(stream.waiting) or is_settling or stream is self.dragging or stream in self._cancelled
+        return bool(stream.waiting or stream.interruption) or is_settling or stream is self.dragging
 
     def may_have_hole(self, stream: UnnumberedStream, now: float) -> bool:
         """Return whether an older viewer's guest has typed through an outage, so that the line may lack its middle."""
@@ -161,7 +160,7 @@ class InputQueue:
 
     def next_step(self, stream: InputStream, refusals: Mapping[Right, str], now: float) -> Apply | Lose | None:
         """Return what to do about a stream's input, or None to wait. `refusals` is empty for each usable right."""
-        if reason := self._cancelled.pop(stream, "") or self._drag_obstacle(stream, refusals):
+        if reason := stream.interruption or self._drag_obstacle(stream, refusals):
             return Lose(reason)
         while stream.waiting:
             event, stamp = stream.waiting[0]

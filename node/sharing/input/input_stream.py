@@ -69,10 +69,12 @@ class InputStream:
         self.epoch = self.applied = self._received = self._partial = self._size = 0
         self.lost = ""
         """Why the epoch is closed; empty while it is open."""
+        self.interruption = ""
+        """Why a drag or a paste was abandoned, which makes the next step a loss."""
         self.missing = ""
         """The reason for the BREAK in `waiting`, behind which nothing is accepted."""
         self.waived = set(self.waivable)
-        """The rights that the guest has not had in this epoch. A click that only focuses the page is no loss."""
+        """The rights that the guest has never had. A click that only focuses the page is no loss."""
         self.aim: InputEvent | None = None
         """The guest's last movement, whether or not it was applied."""
         self.has_moved = False
@@ -103,10 +105,10 @@ class InputStream:
         for event in events:
             self._append(event, stamp)
             self.has_moved |= event.kind == "m"
+            if event.is_shortcut:
+                self._append(SETTLE, stamp)
             if event.is_paste_key:
                 self._append(FETCH, stamp)
-            elif event.is_shortcut:
-                self._append(SETTLE, stamp)
         self._append(END, stamp)
         self._end_entries()
 
@@ -129,7 +131,7 @@ class InputStream:
         self.aim = next((event for event, _ in reversed(self.waiting) if event.kind == "m"), self.aim)
         self.waiting.clear()
         self.lost, self.heard_at, self._size = reason, now, 0
-        self.missing = self.pasted = ""
+        self.missing = self.interruption = self.pasted = ""
         return loss
 
     def count_waiting(self, reason: str) -> Loss:
@@ -150,7 +152,7 @@ class InputStream:
     def _open_next_epoch(self) -> None:
         self.epoch += 1
         self.applied = self._received = self._partial = 0
-        self.lost, self.waived, self.is_upload_refused = "", set(self.waivable), False
+        self.lost, self.is_upload_refused = "", False
 
     def _break(self, reason: str, stamp: Stamp) -> None:
         self.missing = reason

@@ -72,7 +72,11 @@ class Viewer:
         self.guest = Guest(self.listed.node, 0, None, watches=False)
         self.guest.enqueue = self.last.__setitem__
         self.stage.desktop.connect(self.guest, self.listed)
-        self.stage.nursery.start_soon(self.stage.desktop.input.serve, self.guest)
+        self.stage.nursery.start_soon(self._serve)
+
+    async def _serve(self):
+        with trio.CancelScope() as self.connection:
+            await self.stage.desktop.input.serve(self.guest)
 
     def make(self, *actions):
         self.number += 1
@@ -234,6 +238,29 @@ async def test_paste_that_is_not_fetched_is_not_overwritten(autojump_clock):
         stage.devices.wait_until_pasted = never
         await viewer.do(["p", "us", True], ["p", "er"], ["k", "v", "c"], ["t", "\n"], ["p", "password"])
         assert (stage.devices.done, viewer.lost) == (["user", ["k", "v", "c"]], NOT_PASTED)
+
+
+async def test_paste_that_a_broken_connection_abandons_is_a_loss(autojump_clock):
+    async with visit() as (stage, viewer):
+        stage.devices.wait_until_pasted = trio.sleep_forever
+        await viewer.do(["p", "user"], ["k", "v", "c"], ["t", "\n"])
+        del stage.devices.wait_until_pasted
+        viewer.connection.cancel()
+        viewer.connect()
+        await viewer.send({"stream": "page"})
+        assert (stage.typed, viewer.lost) == ("", DISCONNECTED)
+
+
+async def test_slow_link_types_ahead_into_a_slow_dialog_after_a_long_rest(monkeypatch, autojump_clock):
+    monkeypatch.setattr(Guest, "lag_ms", 3000)
+    async with visit() as (stage, viewer):
+        await viewer.do(["k", "s", "c"])
+        await trio.sleep(130)
+        entry = viewer.make(["t", "name"])
+        change(focus=7)(stage)
+        await trio.sleep(3)
+        await viewer.send(entry)
+        assert stage.typed == "name"
 
 
 @pytest.mark.parametrize(("seconds", "is_refused", "typed"), [(60, False, "\n"), (121, False, ""), (1, True, "")])

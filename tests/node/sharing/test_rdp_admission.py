@@ -1,6 +1,7 @@
 """An RDP client, whose picture does not come from the recording, passes the same check as every other guest."""
 
 import json
+from collections import Counter
 from functools import partial
 from types import SimpleNamespace
 
@@ -12,7 +13,8 @@ from node.control.client import short_socket_path
 from node.sharing.connections.entrance import Entrance
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import GuestChannel, Level
-from node.sharing.host.rdp_host import RdpServer
+from node.sharing.host.rdp_host import RdpGuest, RdpServer
+from node.sharing.input.rdp_gate import Presses, RdpGate
 from node.sharing.protocol import BY_RDP
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.node.sharing.test_desktop import KEYS, at_once, desktop_harness
@@ -73,3 +75,23 @@ async def test_rdp_data_waits_for_admission_and_stops_during_a_gap(tmp_path):
                 assert allowed[-1] == []
                 await desk.end(KEYS[0].public)
                 assert "ended" in json.loads(await guest.expect(Kind.NO))
+
+
+@pytest.mark.parametrize(("stall", "attached"), [(10, ["keyboard"]), (40, [])])
+async def test_late_rdp_data_reaches_only_detached_devices(stall, attached, autojump_clock):
+    async def take_presses():
+        return Presses(Counter(), Counter())
+
+    async def forward(data):
+        steps.append(data)
+
+    steps = []
+    server = SimpleNamespace(gate=RdpGate(), allow=steps.append, take_presses=take_presses)
+    guest = RdpGuest(server, None, None, None, bytes(32), 0, None)
+    guest._xrdp = SimpleNamespace(send_all=forward)
+    guest._begun.set()
+    guest.enqueue(Kind.RIGHTS, {"allowed": ["keyboard"]})
+    guest.acknowledge(json.loads(guest._outgoing[-1].content)["tick"])
+    await trio.sleep(stall)
+    await guest.handle_rdp_data(b"yes")
+    assert steps[-2:] == [attached, b"yes"]
