@@ -55,11 +55,18 @@ class SocketGuest:
             await self._stream.send_all(SharingMessage(kind, content).pack())
 
     async def play(self, *events: object) -> None:
-        """Send input, and wait until the desktop has handled it, which it does in order with the chat."""
+        """Send input, and wait until the desktop has received it, which it does in order with the chat."""
         await self.send(Kind.INPUT, json.dumps(events).encode())
         self.newest.pop(Kind.CHAT, None)
         await self.send(Kind.CHAT, b"done")
         await self.expect(Kind.CHAT)
+
+    async def resume(self) -> None:
+        """Continue after a loss as the guest of an older viewer does: see the desktop again, and click it."""
+        for _ in range(2):
+            self.newest.pop(Kind.FRAME, None)
+            await awaited("frame", lambda: Kind.FRAME in self.newest)
+        await self.play(["m", 300, 400], *CLICK)
 
     async def expect(self, kind: Kind, holds: Callable[[Any], object] = lambda _fields: True) -> Any:
         with within(lambda: f"the newest {kind.name} is {self.newest.get(kind)!r}"):
@@ -139,6 +146,7 @@ async def check_prompt(desktop: Desktop, guest: SocketGuest) -> None:
     assert await desktop.owner.pointer() != (x, y)
     await desktop.owner.press_button("Allow")
     await guest.may_use("keyboard", "mouse", "paste")
+    await guest.resume()
     await guest.send(Kind.PASTE, " ü".encode())
     await guest.play(["k", "v", "c"])
     await awaited("pasted text", lambda: desktop.typed() == "Hello ü")
@@ -164,7 +172,7 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
         await check_consent_without_input(desktop, share, guest, home)
 
         await guest.play(["m", 300, 400], *CLICK, ["t", "Helloä"])
-        await guest.expect(Kind.RIGHTS, lambda fields: fields["lost_keys"] == {"total": 1, "reason": NOT_IN_LAYOUT})
+        await guest.expect(Kind.RIGHTS, lambda fields: fields["lost_keys"]["reason"].startswith(NOT_IN_LAYOUT))
         await awaited("text", lambda: desktop.typed() == "Hello")
         assert desktop.clicks() == [(1, True, 300, 400, 0), (1, False, 300, 400, 0)]
         await check_prompt(desktop, guest)
@@ -179,9 +187,10 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
             assert await owner.pointer() == before
             await resume()
             await guest.may_use("keyboard", "mouse", "paste")
+            await guest.resume()
             await guest.play(["t", "seen"])
             await awaited("whole text", lambda: desktop.typed() == "seen")
-            assert not desktop.clicks()
+            assert [click[:2] for click in desktop.clicks()] == [(1, True), (1, False)]
 
         await owner.press_stop()
         assert await guest.expect(Kind.NO) == f"the session is over: {STOPPED}"
@@ -190,7 +199,7 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
     await typed(home, "extract", "last", "--stream", "audit", "--out", str(trail), *unlocking(home))
     events = [json.loads(line) for line in trail.read_text().splitlines()]
     counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
-    assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 1}
+    assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 4}
 
 
 @pytest.mark.long

@@ -13,6 +13,7 @@ from Xlib.display import Display
 from node.sharing.clipboards.clipboard import PICTURE
 from node.sharing.input import key_readers
 from node.sharing.input.devices import open_devices, session_of
+from node.sharing.input.events import InputEvent
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import CLICK, RARE, during_halt, play, send, stopped
 from tests.keyboards import TEXTS
@@ -155,7 +156,7 @@ async def test_pastes_wait_for_a_halted_program_and_a_drag_is_cancelled(folder, 
             assert not await paste("late")
         await send(injector, ["m", 300, 300], ["m", 5, 5], CLICK[0], ["m", 300, 300])
         injector.cancel()
-        await send(injector, ["t", "$"])
+        assert injector.apply(InputEvent("k", (ord("$"), "")), [ord("a")])  # the announced key never follows
         await awaited("last key", lambda: received.read_text().endswith("$"))
         assert received.read_text().lstrip(".") == "user\npassword\n\x1b[M !!\x1b[M#!!$"
         nursery.cancel_scope.cancel()

@@ -15,6 +15,7 @@ from Xlib import XK
 
 from node.sharing.input.events import DesktopState, InputEvent, InputRefusedError
 from pipeline.sources.activity.audit_buffer import key_class
+from pipeline.sources.x11.display import DisplayClosedError, NoDisplayError
 from pipeline.sources.x11.monitors import Monitor
 
 RETRY_S: Final = 0.02
@@ -22,6 +23,8 @@ STALL_S: Final = 1.0
 """An event whose preparation took longer returns to the queue, which decides whether it may still be applied."""
 FOCUS_S: Final = 0.03
 """The time allowed for a change of focus to reach an Xwayland that cannot be asked."""
+COMPLETION_S: Final = 0.2
+"""The interval at which an incomplete event is continued if the queue does not call."""
 RETURN_S: Final = 0.1
 """The pause before a cancelled drag is released. Toolkits look for the drop target only when they are idle."""
 _COMMAND_KEYS: Final = frozenset({*range(XK.XK_F1, XK.XK_F35 + 1), XK.XK_Super_L, XK.XK_Super_R, XK.XK_Print})
@@ -54,6 +57,7 @@ class InputInjector(ABC):
         self._drag_origin: tuple[int, int] | None = None
         self._deadline: float | None = None
         self._focus_moves_until = 0.0
+        self._is_completing = False
 
     @property
     def owner_is_active(self) -> bool:
@@ -81,6 +85,9 @@ class InputInjector(ABC):
                 return False
             finally:
                 self._deadline = None
+                if self._is_incomplete() and not self._is_completing:
+                    self._is_completing = True
+                    threading.Thread(target=self._complete, name="guest input", daemon=True).start()
 
     def cancel(self) -> None:
         """Take a drag back to where it began, release all that is held, and stop waiting for busy programs."""
@@ -128,6 +135,21 @@ class InputInjector(ABC):
         if may_move_focus(event):
             self._focus_moves_until = time.monotonic() + FOCUS_S
         return True
+
+    def _complete(self) -> None:
+        """Complete the last event even if its guest has disconnected, and so nobody calls `observe`."""
+        with suppress(DisplayClosedError, NoDisplayError, OSError):  # the next call raises it again
+            while True:
+                time.sleep(COMPLETION_S)
+                with self._lock:
+                    if not self._is_incomplete():
+                        self._is_completing = False
+                        return
+                    self._observe()
+
+    def _is_incomplete(self) -> bool:
+        """Return whether a part of an applied event is left for `_observe` to send."""
+        return False
 
     def _has_focus_had_time(self) -> bool:
         return time.monotonic() >= self._focus_moves_until

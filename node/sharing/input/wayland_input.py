@@ -127,6 +127,11 @@ class _Input(WaylandSession):
         width, height = self._sizes[self._output]
         return (height, width) if self._outputs[self._output][1] % 2 else (width, height)
 
+    @property
+    def has_unsent_keys(self) -> bool:
+        """Whether a batch of keystrokes has been started."""
+        return bool(self._strokes)
+
     def _begin(self) -> None:
         if not all(self._globals[name] for name in (SEAT, KEYBOARDS, POINTERS)):
             raise NoDisplayError(f"the compositor of {self._name} does not support virtual input devices: {X_SESSION}")
@@ -244,6 +249,9 @@ class WaylandInputInjector(InputInjector):
             self._check_stall()
             self._x_barrier.after_focus_change()
         return super()._apply(event, coming)
+
+    def _is_incomplete(self) -> bool:
+        return self._input.has_unsent_keys
 
     def _give_up(self) -> None:
         self._input.sync()

@@ -115,6 +115,9 @@ class X11InputInjector(InputInjector):
                 self._barrier.after_clipboard_key(is_paste=event.is_paste_key)
         return True
 
+    def _is_incomplete(self) -> bool:
+        return bool(self._keyboard.lingering)
+
     def _give_up(self) -> None:
         self._keyboard.release_modifiers()
         self._cover.unmap()

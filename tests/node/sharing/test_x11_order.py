@@ -18,7 +18,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import CLICK, desktop, during_halt, send, stopped
 from tests.keyboards import ALT, Keyboard, names_of
-from tests.system.waiting import awaited
+from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool
 
@@ -104,6 +104,12 @@ async def test_halted_window_manager_delays_no_plain_key_and_leaves_no_key_down(
             assert (stage.injector.observe().is_settled, stage.keyboard.down()) == (False, [ALT])
             stage.injector.cancel()
             assert (stage.injector.observe().is_settled, stage.keyboard.down()) == (True, [])
+
+
+async def test_alt_is_released_if_the_guest_disconnects_after_the_shortcut(tmp_path):
+    async with terminals(tmp_path) as stage:
+        stage.apply(ALT_TAB)
+        await awaited("release of Alt", lambda: not stage.keyboard.down())
 
 
 async def test_guest_can_click_into_and_out_of_a_halted_program(tmp_path):
@@ -195,7 +201,8 @@ async def test_cancelled_press_does_not_activate_a_button(tmp_path):
                 await stage.send(delete, CLICK[0], *way)
                 stage.injector.cancel()
             await stage.send(cancel, *CLICK)
-            assert await awaited("answer", process.poll) == 2
+            with within(lambda: "no button was activated"):
+                assert await process.wait() == 2
 
 
 async def test_only_drag_and_drop_is_cancelled_with_escape(tmp_path):
