@@ -109,7 +109,7 @@ class SharingHost:
             keep_participants=partial(save_participants, folder),
             mark_link_guest=self._mark_link_guest,
             on_refused=on_refused,
-            addresses=TemporaryAddresses(self._onions.host) if self._onions else None,
+            addresses=TemporaryAddresses(self._onions.host, self._onions.close_circuits) if self._onions else None,
         )
         is_link = context.request.link
         self._links = LinkSharing(self._entrance, context.identity, observer, context.device) if is_link else None
