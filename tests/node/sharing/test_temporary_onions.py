@@ -20,7 +20,7 @@ async def test_address_is_temporary_and_its_circuits_are_closed(tmp_path, nurser
     if is_lent:
         LinkApi(tor).register(control := ControlServer(tmp_path))
         await nursery.start(control.serve)
-    own = None if is_lent else SimpleNamespace(connected=AsyncMock(return_value=tor), started=tor)
+    own = None if is_lent else SimpleNamespace(start=AsyncMock(return_value=tor), connected=AsyncMock(), started=tor)
     onions = TemporaryOnions(tmp_path, own, 1)
     announce, hosts = trio.open_memory_channel(1)
     nursery.start_soon(onions.host, announce.send_nowait)
