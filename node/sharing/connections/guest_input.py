@@ -225,6 +225,8 @@ class GuestInput:
                 step = Lose(str(error))
         if isinstance(step, Lose):
             await self._lose(guest, stream, step.reason)
+        elif step and is_applied and not step.is_queued:
+            await self._step(guest)  # in the same turn, or two guests would take the pointer from each other for ever
         self._report(guest)
         return is_applied
 
