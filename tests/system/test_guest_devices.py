@@ -1,7 +1,6 @@
 """The viewer on a Mac, a phone and a dense screen, as Chromium emulates them, with a real desktop behind the link."""
 
 import io
-import shlex
 import time
 from contextlib import asynccontextmanager
 
@@ -232,9 +231,9 @@ async def test_phone(tmp_path):
 
 async def test_copy_keys_type_nothing_in_the_terminal_of_a_fresh_desktop(tmp_path):
     typed = tmp_path / "typed"
-    terminal = [*shlex.split(TERMINALS[0]), "-e", "sh", "-c", f"cat > {typed}"]
+    terminal = ["openbox", "--startup", f"{TERMINALS[0]} -e sh -c 'cat > {typed}'"]
     async with virtual_display(640, 360) as display, child(["env", f"DISPLAY={display}", *terminal]):
         await awaited("the terminal", typed.exists)
-        await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "xterm")
-        await xdotool(display, "mousemove", 50, 50, "key", "ctrl+Insert", "ctrl+shift+c", "x", "Return")
+        await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "xterm", "windowfocus", "--sync")
+        await xdotool(display, "key", "ctrl+Insert", "ctrl+shift+c", "x", "Return")
         assert await awaited("a line", typed.read_text) == "x\n"
