@@ -26,6 +26,11 @@ def clean(text: str) -> str:
     return "".join(_words(text))
 
 
+def splits_word(text: str, offset: int) -> bool:
+    """Return whether an offset in the cleaned text is followed by more letters of the same word."""
+    return clean(text)[offset : offset + 1].isalnum() and offset not in accumulate(map(len, _words(text)))
+
+
 def _match_code(prefix: str, cleaned: str) -> re.Match[str] | None:
     # Cleaning removes the typographic hyphen of a word processor, and a double click selects a code without its prefix.
     return re.search(prefix.lower().replace("-", "-?") + "([a-z0-9]*)", cleaned) or _BARE_CODE.fullmatch(cleaned)
@@ -48,15 +53,13 @@ def decode_code(prefix: str, text: str, most: int, checksum_bytes: int = 0) -> b
 
     Raise MalformedError if there is no complete code of at most `most` letters.
     """
-    words = _words(text)
-    if (match := _match_code(prefix, "".join(words))) is None:
+    if (match := _match_code(prefix, clean(text))) is None:
         raise MalformedError(f"it does not contain {prefix}")
     letters = re.split("[0189]", match[1][:most], maxsplit=1)[0]
     size = _value_size(decode_base32(letters + "a" * (-len(letters) % 8))) + checksum_bytes
     length = -(-8 * size // 5)
     # A code that ends within a word has lost or gained letters, and not every kind has a checksum to show that.
-    ends_with_word = length == len(match[1]) or match.start(1) + length in accumulate(map(len, words))
-    if length > len(letters) or not ends_with_word:
+    if length > len(letters) or (length < len(match[1]) and splits_word(text, match.start(1) + length)):
         raise MalformedError("it has the wrong length: it was damaged in transit")
     return decode_base32(letters[:length])
 

@@ -321,6 +321,8 @@ def settings(text: str) -> dict[str, Any]:
 
 _DAY: Final = re.compile(r"(\d{1,2})([./])(\d{1,2})\2(\d{4})(?=$|[\sT,])")
 _DATES: Final = "write 2026-12-31, 2026-12-31 14:30, yesterday, or 7 days (ago)"
+_DATE_WITH_ZONE: Final = re.compile(r"(?:\d{4}-\d\d-\d\d|[./]\d{4}[ ,].*:\d\d|\d{4},? \d+:\d\d).*(?:[a-z]{2}| [+-]\d)")
+_MONTH: Final = re.compile(r"\b(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)")
 _OFFSET: Final = re.compile(r"(?:utc|gmt)?([+-])(0?\d|1[0-4])(?::?([0-5]\d))?")
 LOCAL_ZONE: Final = "local"
 """The name for this computer's time zone."""
@@ -408,7 +410,12 @@ def _period(text: str, now: datetime, zone: tzinfo | None, *, strict: bool) -> t
     try:
         moment = datetime.fromisoformat(_iso(with_time.removesuffix(" UTC")))
     except ValueError as error:
-        if re.search(r"\d.*[^\W\d]$", plain):
+        if _DATE_WITH_ZONE.search(plain):
+            raise ArgumentTypeError(
+                f"{text!r} is not a date: write 2026-12-31 14:30+01:00, or 2026-12-31 14:30 with the zone in "
+                "--time-zone, such as Europe/Berlin"
+            ) from error
+        if re.search(r"\d.*[^\W\d]$", plain) and not _MONTH.search(plain):
             return (ago := now - timedelta(seconds=duration(plain.removesuffix("ago")))), ago
         raise ArgumentTypeError(f"{text!r} is not a date: {_DATES}") from error
     begin = moment if moment.tzinfo else moment.replace(tzinfo=UTC if text.endswith(" UTC") else zone)

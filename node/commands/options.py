@@ -179,7 +179,7 @@ class CommandParser(argparse.ArgumentParser):
         argparse calls this only for the command that was typed.
         """
         self._load()
-        parsed, unknown = super().parse_known_args(args, namespace)
+        parsed, unknown = super().parse_known_args(args and _attach_offsets(args), namespace)
         try:
             self.finish_arguments(parsed)
         except argparse.ArgumentTypeError as error:
@@ -343,3 +343,14 @@ def _format_section(section: HelpSection, width: int) -> str:
             prefix = ""
         lines.append(_fill(text, width, prefix.ljust(column)))
     return "\n".join(lines)
+
+
+def _attach_offsets(words: Sequence[str]) -> list[str]:
+    """Join --time-zone with a value such as -10:00, which argparse would take for an option."""
+    joined = list[str]()
+    for word in words:
+        if joined[-1:] == ["--time-zone"] and re.match(r"-\d", word) and "--" not in joined:
+            joined[-1] += f"={word}"
+        else:
+            joined.append(word)
+    return joined

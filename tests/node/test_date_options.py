@@ -138,3 +138,24 @@ def test_search_and_listing_select_the_same_sessions(home):
         wanted = Selection(*bounds, None, None, "", "", frozenset(), held=False, last=None)
         rows = list_sessions(LocalSessions.of(home), wanted, lambda: secrets).rows
         assert searched == [row["session"] for row in reversed(rows)], bounds
+
+
+@pytest.mark.parametrize(
+    "date",
+    [
+        *(f"2026-12-30 09:17:50 {zone}" for zone in ("CET", "Europe/Berlin", "GMT+1")),
+        *("2026-12-30 CET", "30.12.2026 09:17 MEZ", "Wed, 30 Dec 2026 09:17:50 +0100"),
+    ],
+)
+def test_zone_within_a_date_points_to_the_option(date):
+    with pytest.raises(UsageError, match=r"is not a date.*--time-zone"):
+        PARSER.parse_args(["sessions", "--since", date])
+
+
+def test_month_name_is_not_taken_for_a_unit():
+    with pytest.raises(UsageError, match="is not a date"):
+        PARSER.parse_args(["sessions", "--since", "30 December"])
+
+
+def test_negative_offset_is_not_taken_for_an_option():
+    assert PARSER.parse_args(["sessions", "--time-zone", "-10:00"]).time_zone == "-10:00"

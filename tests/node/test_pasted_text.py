@@ -145,6 +145,13 @@ def test_next_word_does_not_complete_a_truncated_invitation(home):
             enter("visit", home, f"{TEXTS['visit'][:-missing]} aaaaaaaa")
 
 
+@pytest.mark.parametrize("kind", ["share", "device"])
+def test_next_words_do_not_complete_a_truncated_link(kind, home):
+    for missing in range(1, 10):
+        with pytest.raises(UsageError, match="not a complete link"):
+            enter(kind, home, f"{TEXTS[kind][:-missing]} and thanks")
+
+
 def test_network_file_survives_invisible_characters():
     text = network_file.write_file(SIGNED, []).replace("\n", "\u200b\n").replace(" ", "\u00a0")
     assert network_file.read_file(text) == SIGNED

@@ -26,7 +26,7 @@ def run_add(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Save a machine."""
     home.check()
     machine = save_machine(home, args.name, args.device_link, args.client_key or "")
-    console.say(f"Saved. To open its desktop, run `lucid-node connect {shell_word(machine.name)}`.")
+    console.say(f"Saved. To test the link and open its desktop, run `lucid-node connect {shell_word(machine.name)}`.")
     console.result({"name": machine.name, "address": machine.address})
     return DONE
 

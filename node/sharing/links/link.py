@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.exits import ErrorId, UsageError
-from node.pasted_text import clean
+from node.pasted_text import clean, splits_word
 from node.tor.onion import BadOnionError, Onion, parse_onion
 
 PORT: Final = 80
@@ -73,7 +73,9 @@ def is_link(text: str) -> bool:
 
 def read_link(text: str) -> Link | DeviceLink:
     """Find the link in a text. Raises UsageError."""
-    if (match := _LINK.search(clean(text))) is None:
+    match = _LINK.search(clean(text))
+    # The secret has no checksum, so only its end shows that the next words have filled it up: 32 bytes end in a or q.
+    if match is None or match[3][-1] not in "aq" or splits_word(text, match.end()):
         raise UsageError(
             "this is not a complete link: copy all of it, including the 52 characters after #",
             ErrorId.INVITATION_INVALID,
