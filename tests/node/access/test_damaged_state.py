@@ -8,6 +8,7 @@ from unittest.mock import Mock, patch
 
 import httpx
 import pytest
+import trio
 
 from consensus.ids import SessionId
 from consensus.signing import KeyPair
@@ -31,6 +32,7 @@ from node.sharing.host.takeover import take_over_display
 from node.sharing.protocol import GUESTS
 from node.web.accounts import ROLES, Accounts, Scope
 from node.web.app import make_app
+from node.web.auth import COOKIE
 from pipeline.clock import wall_ms
 from tests.node.access.machine import add, new_home
 
@@ -200,3 +202,39 @@ def test_takeover_fails_if_the_older_session_goes_on(home):
     (older / GUESTS).touch()
     with recording_lock(older), denied("write_text", older), pytest.raises(UnavailableError, match="cannot be ended"):
         take_over_display(home, newer, ":1", alone=True)
+
+
+@pytest.mark.parametrize("tail", [".", ">", " ", ").", "_", "\u200b", " thanks"])
+def test_links_survive_the_text_after_them(home, tail):
+    accounts = Accounts(home.web)
+    assert accounts.session_of_link(accounts.link_proof("ab") + tail) == "ab"
+    link = accounts.create_link("observer")
+    with pytest.raises(CheckFailedError):
+        accounts.redeem_link(link[:-2] + tail)
+    assert accounts.visitor(accounts.redeem_link(link + tail))
+    with pytest.raises(CheckFailedError):
+        accounts.redeem_link(link)
+
+
+def test_pages_load_and_name_the_damaged_file(home, accounts):
+    headers = {"cookie": f"{COOKIE}-8080={accounts.login_for('ann')}"}
+    client = httpx.AsyncClient(
+        transport=httpx.ASGITransport(make_app(home)), base_url="http://127.0.0.1:8080", headers=headers
+    )
+    files = {f"/settings/{kind}": home.web / kind / "bob" for kind in ("accounts", "tokens")} | {"/": home.settings}
+    for path, file in files.items():
+        file.parent.mkdir(exist_ok=True)
+        file.write_bytes(b"[")
+        response = trio.run(client.get, path)
+        assert response.status_code == 200
+        assert str(file) in response.text
+
+
+def test_full_disk_keeps_its_identifier_in_the_api(home):
+    client = httpx.AsyncClient(
+        transport=httpx.ASGITransport(make_app(home)),
+        base_url="http://127.0.0.1:8080",
+        headers={"authorization": "Bearer token"},
+    )
+    with patch.object(Accounts, "program", side_effect=OSError(errno.ENOSPC, "full", "file")):
+        assert trio.run(client.get, "/api/v1/sessions").json()["error_id"] == "disk_full"
