@@ -66,7 +66,7 @@ groups:
           summary: "{{ $labels.node }}: the record store is damaged"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: FileDamaged
-        expr: max without (code) (lucid_finding{code=~"file[.]damaged|file[.]unusable|log[.]damaged|sessions[.]damaged|vault[.]damaged|vault[.]missing|vault[.]unreadable"}) > 0
+        expr: max without (code) (lucid_finding{code=~"file[.]damaged|file[.]lost|file[.]unusable|log[.]damaged|sessions[.]damaged|vault[.]damaged|vault[.]missing|vault[.]unreadable"}) > 0
         for: 0m
         keep_firing_for: 15m
         labels:

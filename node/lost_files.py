@@ -2,7 +2,7 @@
 
 import hashlib
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -11,21 +11,28 @@ from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.admin_log.entries import SUCCEEDED, decode_entry
 from node.admin_log.files import LogFiles
+from node.alerts.findings import Finding
 from node.alerts.state import HEALTH_STATE, load_health_state
 from node.backup.destinations.cache import DESTINATION_IDS
 from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
+from node.backup.paths import FileChecks
 from node.console import shell_word
 from node.exits import CommandError
-from node.files.state_file import DamagedFileError
+from node.files.state_file import DamagedFileError, DamageScan, OnDamage
 from node.home.data_directory import Home
+from node.network_spec.membership import NETWORK
 from node.payouts.batches.inbox import SIGNED_BATCH
 from node.payouts.stages.stage_change import APPLIED, APPLIED_STAGES, OUTDATED
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.parts import NOT_IN_SNAPSHOTS
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions_in
 from node.sessions.timestamps.files import TimestampFiles
+from node.state_catalog import STATE_FILES
+from node.store.chunks.files import file_size
+from node.store.reading import has_store
 from node.wallet.web_credentials import launcher_account
 from pipeline.sealing import journal
 
@@ -39,6 +46,8 @@ _PERMANENT: Final = {
     "web.onion": "the web UI loses its onion address",
 }
 """What Lucid never removes but creates when it is absent, with the effect of losing it."""
+_NEVER_RESTORED: Final = ("alerts", "node-id", "web/links", "web/logins")
+"""Files that expire or are written again, so that nobody needs an earlier copy."""
 
 
 def remember_files(home: Home, before: Mapping[str, int]) -> dict[str, int]:
@@ -66,7 +75,45 @@ def _fingerprint(path: Path) -> int | None:
 
 def find_losses(home: Home) -> Iterator[str]:
     """Describe each loss with its remedy."""
-    for find in (_permanent_files, _launcher, _journals, _timestamps, _payment_records, _backup_state):
+    return _run(home, _permanent_files, _access, _launcher, _journals, _timestamps, _payment_records, _backup_state)
+
+
+def find_restorable_losses(root: Path) -> Iterator[str]:
+    """Describe the losses that an earlier snapshot may repair."""
+    home = Home(root)
+    with suppress(OSError):  # a backup names what it cannot read
+        yield from (finding.mend for finding in find_missing_files(home))
+    yield from _run(home, _permanent_files, _access, _launcher, _timestamps)
+
+
+def find_restorable_damage(root: Path) -> list[Path]:
+    """Return the damaged state files that an earlier snapshot may repair."""
+    scan = DamageScan()
+    for kind in STATE_FILES:
+        is_left_out = any(map(Path(kind.pattern).is_relative_to, (*NOT_IN_SNAPSHOTS, *_NEVER_RESTORED)))
+        if kind.on_damage is not OnDamage.REBUILD and not is_left_out:
+            list(kind.find_damage(root, scan))
+    return sorted(scan.damaged)
+
+
+BACKUP_CHECKS: Final = FileChecks(find_restorable_damage, find_restorable_losses)
+
+
+def find_missing_files(home: Home) -> Iterator[Finding]:
+    """Name the files that must have been removed, and without which the node would silently do less."""
+    if home.vault.exists() and home.version.exists() and not file_size(home.settings):
+        yield Finding(
+            "file.unusable",
+            f"{home.settings} is missing or empty, so all settings have their defaults, including backups and alerts: "
+            f"restore it, or accept that with `echo '# defaults' > {shell_word(home.settings)}`",
+        )
+    if not home.next_network.exists() and not home.network.exists() and has_store(home.chain):
+        remedy = NETWORK.remedy.format(file=shell_word(home.network))
+        yield Finding("file.damaged", f"{home.network} is missing, so {NETWORK.effect}: {remedy}", stops=True)
+
+
+def _run(home: Home, *finders: Callable[[Home], Iterator[str]]) -> Iterator[str]:
+    for find in finders:
         with suppress(CommandError, OSError, MalformedError):  # damaged and unreadable files have their own checks
             yield from find(home)
 
@@ -81,6 +128,14 @@ def _permanent_files(home: Home) -> Iterator[str]:
                 f"{path} is missing or was replaced, so {effect}: copy it from a restored backup, "
                 f"or accept that with `rm -f {shell_word(home.path / HEALTH_STATE.pattern)}`"
             )
+
+
+def _access(home: Home) -> Iterator[str]:
+    if not home.access.exists() and os.listdir(home.access_confirmed):
+        yield (
+            f"{home.access} is missing, so the address and the devices of unattended access are lost: "
+            f"copy it from a restored backup, or accept that with `rm -r {shell_word(home.access_confirmed)}`"
+        )
 
 
 def _launcher(home: Home) -> Iterator[str]:

@@ -204,7 +204,7 @@ def _parse_onion_keys(data: bytes) -> OnionKeys:
     return OnionKeys(data) if len(data) == SEED_BYTES else unpack(OnionKeys, data)
 
 
-_NEW_ADDRESS: Final = "run `rm {file}` to generate a new onion address"
+_NEW_ADDRESS: Final = "copy it from a restored backup, or run `rm {file}` to generate a new onion address"
 ONION_KEYS: Final = StateFile(
     "onion", _parse_onion_keys, OnDamage.REFUSE, "this node has no address", _NEW_ADDRESS, DamagedConfigurationError
 )

@@ -55,6 +55,7 @@ RULES: Final = (
         "a file of the data directory is damaged",
         (
             "file.damaged",
+            "file.lost",
             "file.unusable",
             "log.damaged",
             "sessions.damaged",

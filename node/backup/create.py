@@ -182,6 +182,8 @@ class _BackupRun:
         self._deleted_elsewhere = frozenset[SessionId]()
         self._at = wall_ms()
         self._broken = set[SessionId]()
+        self._lacks_files = False
+        """Whether an older snapshot may have the only intact copy of a small file."""
         self._faults = list[str]()
         self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
@@ -296,6 +298,21 @@ class _BackupRun:
         except OSError as error:  # a failing disk is when the rest is needed most
             self._faults.append(f"any newer records in {paths.redo}, which cannot be read: {reason(error)}")
 
+    def _write_files(self, pieces: PieceWriter, excluded: set[Path]) -> None:
+        """Damaged files are stored too: a restored node must refuse what they guard, which their absence may permit."""
+        root, checks = self._paths.root, self._source.checks
+        faults = write_files(root, pieces, excluded)
+        faults += (f"an intact copy of {file}: `lucid-node doctor` has the remedy" for file in checks.damaged(root))
+        losses = [*checks.lost(root)]
+        self._faults += faults
+        self._warnings += losses
+        self._lacks_files = bool(faults or losses)
+        if self._lacks_files and self._catalog.names():
+            self._warnings.append(
+                "all earlier snapshots are kept while files are damaged or missing: choose one from "
+                "`lucid-node backup list`, and copy them from `lucid-node backup restore DIR --snapshot ID`"
+            )
+
     def _collect(
         self, reader: Reader | None, uploader: PieceUploader, stored: dict[SnapshotSeries, DigestTable]
     ) -> tuple[SessionInventory, RecordingBackup, int]:
@@ -311,7 +328,7 @@ class _BackupRun:
         for file, data in destination_files(self._paths.state):
             pieces.add(file_key(self._paths.root, file), data)
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
-        self._faults += write_files(self._paths.root, pieces, excluded)
+        self._write_files(pieces, excluded)
         if reader is not None:
             self._check_redo_log(reader)
             for key, value in records(reader, chain=options.chain):
@@ -416,7 +433,8 @@ class _BackupRun:
             if name in written and snapshot.series == series
         }
         expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
-        pruner.remove_snapshots(sorted(expired & covered))
+        if not self._lacks_files:
+            pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
         self._eraser.erase(recordings.stored)
         if isinstance(self._store, DirectoryObjectStore):
@@ -424,7 +442,7 @@ class _BackupRun:
         for former in list(recordings.stored)[1:]:
             names = {name for name in catalog.names(former) if name in catalog.readable}
             self._retired.discard(former.name)
-            if self._eraser.held:  # their only chunks may be under this key
+            if self._eraser.held or self._lacks_files:  # their only copies may be under this key
                 continue
             if names <= covered & written and pruner.retire(former, recordings, with_vault=has_vault):
                 self._retired.add(former.name)

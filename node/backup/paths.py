@@ -1,5 +1,6 @@
 """The parts of a data directory that a backup uses."""
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,6 +29,15 @@ class BackupPaths:
 
 
 @dataclass(frozen=True, slots=True)
+class FileChecks:
+    """Checks of the small files in a data directory. The caller supplies them, because they know every feature."""
+
+    damaged: Callable[[Path], Iterable[Path]] = lambda _root: ()
+    lost: Callable[[Path], Iterable[str]] = lambda _root: ()
+    """Describes the files that are gone although Lucid has not removed them."""
+
+
+@dataclass(frozen=True, slots=True)
 class BackupSource:
     """The data that a backup copies, and with which a restore test compares its snapshot."""
 
@@ -43,11 +53,13 @@ class BackupSource:
     """
     needs_recordings: bool = False
     """Whether a backup without the recordings is a fault: no network has them, and the owner has not opted out."""
+    checks: FileChecks = FileChecks()
 
     @classmethod
-    def of(cls, home: Home) -> "BackupSource":
+    def of(cls, home: Home, checks: FileChecks | None = None) -> "BackupSource":
         """Return the data of a data directory. Raises the errors of `Home.config`."""
         config = home.config()
         needs_recordings = config.backup_chunks and not home.network.exists()
         excluded = {Path(config.store_chunks_to), *(home.path / name for name in NOT_IN_SNAPSHOTS)}
-        return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded), needs_recordings)
+        paths, sessions = BackupPaths.of(home), LocalSessions.of(home)
+        return cls(paths, sessions, home.vault, frozenset(excluded), needs_recordings, checks or FileChecks())

@@ -122,6 +122,8 @@ class RestoreTest:
                 records = restore_records(scratch, self._opened.secrets, self._store, names[-1])
                 made = replace(made, at=records.copy.at)
                 scratch.config()
+                for file in self._source.checks.damaged(scratch.path):
+                    self._faults.add(f"{paths.root / file.relative_to(scratch.path)} was damaged when it was backed up")
                 if has_store(scratch.store):
                     with read_only(scratch.store) as copied:
                         made = self._compare(copied, records, whole=whole, progress=progress)

@@ -3,7 +3,7 @@
 Each runs in a child process, because encryption occupies a core for a while and a server may hang. The child reads the
 keys from FD:
 
-    python -P -m node.backup.scheduler HOME FD backup|drill|erase
+    python -P -m node.daemon.backup_job HOME FD backup|drill|erase
 """
 
 import json
@@ -25,7 +25,7 @@ from consensus.ids import Millis
 from node.backup.calls import ErasureRow
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.options import options_from_config
-from node.backup.paths import BackupPaths, BackupSource
+from node.backup.paths import BackupPaths, BackupSource, FileChecks
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
@@ -150,7 +150,7 @@ class BackupScheduler:
     async def _run_child(self, work: str) -> tuple[int, str]:
         # The output is kept in memory, since the disk may be full.
         with offer_keys(self._secrets) as keys, open(os.memfd_create("warnings"), "w+", encoding="utf-8") as output:
-            command = python_command("node.backup.scheduler", self._paths.root, keys, work)
+            command = python_command("node.daemon.backup_job", self._paths.root, keys, work)
             async with child(command, pass_fds=(keys,), stdout=output.fileno(), stderr=STDERR) as running:
                 status = await running.wait()
             output.seek(0)
@@ -172,7 +172,7 @@ class BackupScheduler:
             raise UnavailableError(f"the backup process exited with status {status}")
 
 
-def main(folder: str, fd: str, work: str) -> int:
+def main(folder: str, fd: str, work: str, checks: FileChecks | None = None) -> int:
     """Run one backup, restore test or erasure with the configured settings, and return the exit code."""
     from node.backup.create import back_up_and_record  # only the child process needs these
     from node.backup.known_destinations import remember_destination
@@ -182,7 +182,7 @@ def main(folder: str, fd: str, work: str) -> int:
     if work == ERASE:
         return _erase(home, secrets)
     config = home.config()
-    source = BackupSource.of(home)
+    source = BackupSource.of(home, checks)
     before = load_backup_status(home.backups)
     socks = partial(exit_socks_endpoint, home, config)
     s3 = {"region": config.backup_region, "addressing": config.backup_addressing}
@@ -236,5 +236,5 @@ def _test_restore(source: BackupSource, secrets: Secrets, store: ObjectStore, *,
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")
 
 
-if __name__ == "__main__":
+if __name__ == "__main__":  # started by a daemon of 0.4.0 that has not been restarted since the upgrade
     enter(main, *sys.argv[1:])

@@ -27,19 +27,18 @@ from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
-from node.network_spec.membership import NETWORK
 from node.sessions.backup_receipts import describe_deleted_elsewhere, load_receipts
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
-from node.sessions.read_home import open_for_reading
+from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.store import redofile
-from node.store.chunks.files import file_size
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind
 from node.store.reading import StoreDamagedError, has_store, read_only
+from node.wallet.passphrases import VAULT_FROM_BACKUP
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
 from pipeline.clock import wall_ms
@@ -68,6 +67,7 @@ def folder(home: Home) -> Iterator[Finding]:
 
 def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:
     """Name each damaged state file. For a kind with many damaged files, name the first ones and count the others."""
+    from node.lost_files import find_missing_files
     from node.state_catalog import STATE_FILES  # imports a part of every feature
 
     for kind in (*STATE_FILES, HISTORY):
@@ -82,20 +82,15 @@ def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Fi
                 yield Finding("file.unusable", message)
             else:
                 yield Finding("file.damaged", message, stops=True)
-    yield from _missing_files(home)
+    yield from find_missing_files(home)
 
 
-def _missing_files(home: Home) -> Iterator[Finding]:
-    """Name the files that must have been removed, and without which the node would silently do less."""
-    if home.vault.exists() and home.version.exists() and not file_size(home.settings):
-        yield Finding(
-            "file.unusable",
-            f"{home.settings} is missing or empty, so all settings have their defaults, including backups and alerts: "
-            f"restore it, or accept that with `echo '# defaults' > {shell_word(home.settings)}`",
-        )
-    if not home.next_network.exists() and not home.network.exists() and has_store(home.chain):
-        remedy = NETWORK.remedy.format(file=shell_word(home.network))
-        yield Finding("file.damaged", f"{home.network} is missing, so {NETWORK.effect}: {remedy}", stops=True)
+def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:
+    """Check the state files, and compare them with each other."""
+    from node.lost_files import find_losses
+
+    yield from check_state_files(home, scan)
+    yield from (Finding("file.lost", message) for message in find_losses(home))
 
 
 def check_failures(home: Home) -> Iterator[Finding]:
@@ -111,14 +106,14 @@ def vault_file(home: Home) -> Generator[Finding, None, bool | None]:
     except FileNotFoundError:
         advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
         if home.redo.exists():  # new keys would decrypt none of its sessions
-            advice = "restore it from your key export with `lucid-node keys import FILE`"
+            advice = f"restore it from your key export with `lucid-node keys import FILE`, {VAULT_FROM_BACKUP}"
         message = home.interrupted_restore() or f"there is no key vault at {home.vault}: {advice}"
         yield Finding("vault.missing", message, stops=True)
     except OSError as error:
         yield Finding("vault.unreadable", f"cannot read {home.vault} ({reason(error)}): check its owner", stops=True)
     except CommandError as error:
         aside = f"mv --backup=numbered {shell_word(home.vault)} {shell_word(f'{home.vault}.damaged')}"
-        remedy = f"run `{aside}`, then `lucid-node keys import FILE` with your key export"
+        remedy = f"run `{aside}`, then `lucid-node keys import FILE` with your key export, {VAULT_FROM_BACKUP}"
         is_malformed = isinstance(error.__cause__, MalformedError)
         message = f"{home.vault} is damaged ({error.__cause__}): {remedy}" if is_malformed else f"{home.vault}: {error}"
         yield Finding("vault.damaged", message, stops=True)
@@ -162,8 +157,9 @@ def records(home: Home) -> Iterator[Finding]:
         if home.redo.exists():
             yield Finding("store.missing", f"the record store is missing from {home.store}: {RECOVER_HINT}", stops=True)
         return
-    except (OSError, StoreDamagedError):
-        return  # reported by the check of the restore test
+    except (OSError, StoreDamagedError, MalformedError) as error:
+        yield Finding("store.damaged", describe_store_error(home.store, error), stops=True)
+        return
     if behind:
         yield Finding("store.behind", f"the record store is out of date: {RECOVER_HINT}")
     if should_compact(taken, free):
@@ -193,6 +189,19 @@ def records_and_redo_log(home: Home) -> Iterator[Finding]:
     if redofile.is_damaged(home.redo, position):
         remedy = "stop the node and run `lucid-node scrub`"
         yield Finding("redo.damaged", f"{home.redo}, the second copy of the records, is damaged or missing: {remedy}")
+
+
+def all_records(home: Home) -> Iterator[Finding]:
+    """Read every row of the store before the other checks of the records. This is too slow for a web page."""
+    try:
+        with suppress(FileNotFoundError), read_only(home.store) as reader:
+            reader.check()
+            with suppress(CommandError):  # reported by the check of the settings
+                newest_rows(home, reader)
+    except (OSError, StoreDamagedError, MalformedError) as error:
+        yield Finding("store.damaged", describe_store_error(home.store, error), stops=True)
+    else:
+        yield from records_and_redo_log(home)
 
 
 def _lacks_recent_chunks(home: Home) -> bool:

@@ -67,11 +67,7 @@ def machine_checks() -> dict[str, Check]:
 
 
 def _check_files(home: Home) -> Iterator[Finding]:
-    """Check the state files, and compare them with each other. This is too slow for the health monitor."""
-    from node.lost_files import find_losses  # imports a part of many features
-
-    yield from at_home.check_state_files(home)
-    yield from (Finding("file.lost", message) for message in find_losses(home))
+    yield from at_home.check_files(home)
     if home.next_network.exists():
         read_next_network(home)  # its error becomes a finding
 

@@ -255,7 +255,7 @@ def _problems(
         "clock": check_system.clock,
     }
     if scan is not None:
-        checks["state files"] = partial(at_home.check_state_files, scan=scan)
+        checks["state files"] = partial(at_home.check_files, scan=scan)
     if status is not None:
         checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
     messages: dict[str, list[str]] = {}

@@ -17,10 +17,12 @@ from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import sessions_in
 from node.store.reading import Reader, has_store
 from node.wallet.eras import VOTING_KEYS, EraKeyFiles
-from node.wallet.passphrases import keys_without_prompt, public_node_id, vault_bytes
+from node.wallet.passphrases import VAULT_FROM_BACKUP, keys_without_prompt, public_node_id, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault
 
-VAULT_REMEDY: Final = "To replace a damaged vault, move it aside and run `lucid-node keys import FILE`"
+VAULT_REMEDY: Final = (
+    f"To replace a damaged vault, move it aside and run `lucid-node keys import FILE`, {VAULT_FROM_BACKUP}"
+)
 
 
 class VaultCheck(NamedTuple):

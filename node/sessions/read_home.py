@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 from itertools import takewhile
+from pathlib import Path
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
@@ -29,11 +30,18 @@ def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
                 f"nothing was recorded in {paths.root} yet: start with `lucid-node record`", ErrorId.SESSION_NOT_FOUND
             ) from None
         except OSError as error:
-            raise UnavailableError(f"{error.strerror or error}: {store_remedy(error.errno, paths.store)}") from error
+            raise UnavailableError(describe_store_error(paths.store, error)) from error
         try:
             yield reader
         except (MalformedError, StoreDamagedError) as error:
-            raise CheckFailedError(f"the records in {paths.store} are damaged ({error}): {RECOVER_HINT}") from error
+            raise CheckFailedError(describe_store_error(paths.store, error)) from error
+
+
+def describe_store_error(store: Path, error: OSError | MalformedError | StoreDamagedError) -> str:
+    """Return why the records cannot be read, with the remedy."""
+    if isinstance(error, OSError):
+        return f"{error.strerror or error}: {store_remedy(error.errno, store)}"
+    return f"the records in {store} are damaged ({error}): {RECOVER_HINT}"
 
 
 def is_outdated(paths: RecordPaths, reader: Reader) -> bool:

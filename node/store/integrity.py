@@ -77,14 +77,23 @@ def set_aside(path: Path) -> Path:
     return aside
 
 
+def is_consistent(txn: "lmdb.Transaction[bytes]", on_rows: Callable[[int], object] = lambda _count: None) -> bool:
+    """Read every row, and return whether a lookup of its key finds it. Raises lmdb.Error."""
+    previous = b""
+    for key, value in txn.cursor():
+        if key <= previous or txn.get(key) != value:
+            return False
+        previous = key
+        on_rows(1)
+    return True
+
+
 def _read(path: Path) -> int:
     with lmdb.open(os.fsencode(path), readonly=True, create=False, lock=False) as env:
         if is_truncated(env, path):
             return 1
         with env.begin() as txn:
-            for _, value in txn.cursor():
-                bytes(value)
-    return 0
+            return 0 if is_consistent(txn) else 1
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ import lmdb
 from consensus.errors import LucidError
 from node.store import Key
 from node.store.counts import count_rows, total_rows
-from node.store.integrity import DATA, is_truncated
+from node.store.integrity import DATA, is_consistent, is_truncated
 from node.store.residency import Residency
 from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key, split_id_rows
 
@@ -142,6 +142,12 @@ class Reader:
         """Return the number of rows in all tables."""
         with self._lock, self._begin() as txn, _translating_errors():
             return total_rows(txn)
+
+    def check(self) -> None:
+        """Read every row. Raises StoreDamagedError. LMDB has no checksums, so a changed value goes unnoticed."""
+        with self._lock, self._begin() as txn, _translating_errors():
+            if not is_consistent(txn, self._residency.touched):
+                raise StoreDamagedError("rows are out of order")
 
     def file_usage(self) -> tuple[int, int]:
         """Return the size of the store's file, and how many of its bytes are unused."""

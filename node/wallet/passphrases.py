@@ -25,6 +25,7 @@ from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memor
 PASSPHRASE_BYTES_MIN = 8
 _OPTION: Final = "--passphrase-file"
 _PIPED: Final[dict[str, bytes]] = {}
+VAULT_FROM_BACKUP: Final = "or restore a backup into a new directory and copy its file “vault”"
 
 
 def from_file(name: str) -> bytes:
@@ -180,7 +181,7 @@ def vault_bytes(home: Home) -> bytes:
     except FileNotFoundError:
         raise UnavailableError(
             f"{home.path} has no key vault: `lucid-node init` creates one, "
-            "and `lucid-node keys import FILE` restores one"
+            f"and `lucid-node keys import FILE` restores one, {VAULT_FROM_BACKUP}"
         ) from None
     except OSError as error:
         raise UnavailableError(

@@ -56,6 +56,8 @@ LINK_S: Final = 15 * 60
 PROOF_LINK_S: Final = 7 * 86_400
 LOGIN_S: Final = 12 * 3600
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
+_SECRET_CHARACTERS: Final = 43
+"""The length of 32 bytes in base64."""
 RECOVERY_CODES: Final = 10
 _RECOVERY_GROUPS: Final = 5
 """The groups of five digits in a recovery code. With 83 bits, a fast hash is enough to store it."""
@@ -204,8 +206,9 @@ class Accounts:
 
     def redeem_link(self, link: str) -> str:
         """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
-        record = self._read("links", _digest(link))
-        if self._delete("links", _digest(link)) and record is not None and record["until"] > self._now():
+        key = _digest(link_secret(link))
+        record = self._read("links", key)
+        if self._delete("links", key) and record is not None and record["until"] > self._now():
             if "name" in record:
                 return self.login_for(record["name"])
             return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
@@ -220,7 +223,7 @@ class Accounts:
 
     def session_of_link(self, link: str) -> str:
         """Return the session that a proof link belongs to. Raises CheckFailedError."""
-        record = self._read("proofs", _digest(link))
+        record = self._read("proofs", _digest(link_secret(link)))
         if record is None or record["until"] <= self._now():
             raise CheckFailedError(
                 "this link is over a week old or was revoked: ask its sender for a new one", ErrorId.WATCH_LINK_EXPIRED
@@ -414,6 +417,11 @@ class Accounts:
                 return False
             durable.sync(folder)
         return True
+
+
+def link_secret(text: str) -> str:
+    """Return a link's secret without the punctuation and spaces that a mail program has taken for a part of it."""
+    return re.sub(r"[^A-Za-z0-9_-]", "", text)[:_SECRET_CHARACTERS]
 
 
 def _validate_name(name: str) -> str:

@@ -12,7 +12,8 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.types import Message, Receive, Scope, Send
 
-from node.exits import CheckFailedError, CommandError, ErrorId, NotFoundError, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, CommandError, ErrorId, NotFoundError, UnavailableError, UsageError
+from node.runtime.entrypoint import as_command_error
 from node.web.auth import MissingScopeError, NotAuthenticatedError, RateLimitError
 from node.web.forms.refusals import Refusal, refusals_of
 from node.web.forms.state import REFUSED, RefusedForm, refused_form
@@ -154,7 +155,7 @@ async def _handle_os_error(request: Request, error: Exception) -> Response:
     """Report a file that cannot be used, which is no fault in Lucid. Any other OSError is unexpected."""
     if not isinstance(error, OSError) or error.filename is None:
         raise error
-    return await render_error(request, UnavailableError(f"{error.filename}: {reason(error)}"))
+    return await render_error(request, as_command_error(error))
 
 
 async def _handle_crash(request: Request, _error: Exception) -> Response:

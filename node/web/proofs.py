@@ -14,7 +14,7 @@ from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, prepare_bundle
 from node.sessions.export.proof_page import page_with
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
-from node.web.accounts import Scope
+from node.web.accounts import Scope, link_secret
 from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
@@ -77,7 +77,10 @@ async def revoke_proof_links(request: Request, ask: DaemonClientDep, wanted: str
     return see_other(f"/sessions/{session}/export")
 
 
-@router.get("/proof/{secret}", dependencies=[logs("open proof link", once_per=lambda sent: sent.path_params["secret"])])
+@router.get(
+    "/proof/{secret}",
+    dependencies=[logs("open proof link", once_per=lambda sent: link_secret(sent.path_params["secret"]))],
+)
 async def show(request: Request, ask: DaemonClientDep, secret: str) -> Response:
     """Serve the self-verifying proof page that a link points to."""
     session = accounts(request).session_of_link(secret)

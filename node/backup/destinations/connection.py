@@ -48,6 +48,20 @@ def destination_warnings(store: ObjectStore, data_directory: Path) -> list[str]:
     return warnings
 
 
+def refuse_new_directory_inside(store: ObjectStore, data_directory: Path) -> None:
+    """Raise UnavailableError for a missing destination that the owner should not be advised to create."""
+    if (
+        isinstance(store, DirectoryObjectStore)
+        and not os.path.lexists(store.root)
+        and Path(os.path.realpath(store.root)).is_relative_to(data_directory.resolve())
+        and mounts.missing_mount(store.root) is None
+    ):
+        raise UnavailableError(
+            f"there is no directory {store.title}, and it would be lost with the data directory: use another disk",
+            ErrorId.INSIDE_DATA_DIRECTORY,
+        )
+
+
 def create_directory(directory: Path) -> None:
     """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
     if (point := mounts.missing_mount(directory)) is not None:

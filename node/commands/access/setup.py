@@ -74,7 +74,8 @@ def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
 def run_off(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Turn access off."""
     turn_off(home)
-    console.say("Unattended access is off. The address and the devices are kept for `lucid-node access on`.")
+    note = " The address and the devices are kept for `lucid-node access on`." if home.access.exists() else ""
+    console.say(f"Unattended access is off.{note}")
     console.result({"on": False})
     return DONE
 

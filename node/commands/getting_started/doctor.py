@@ -5,12 +5,14 @@ import os
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
+from typing import Final
 
 from node.alerts.findings import Check
 from node.commands.options import CommandParser, not_logged
 from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
+from node.health.check_home import all_records
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import backup_summary, protection_status
 from node.home.data_directory import Home
@@ -18,6 +20,12 @@ from node.proofs.vault_check import vault_and_keys
 from node.search.ocr_check import check_ocr
 from node.sessions.keys.key_restore_test import load_key_test
 from node.sessions.protection import describe_totals
+
+_LIMITS: Final = {
+    "home and settings": ": the settings in config.toml are valid, and all others have their defaults",
+    "records": ": readable; `lucid-node scrub` verifies their content and the recordings",
+}
+"""What passing means, for the checks whose names promise more."""
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -39,7 +47,7 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
         elif name == "display" and (command := command_without_consent(home)):
             console.say(f"  ok    display: on Wayland, the desktop will ask for your consent when you run `{command}`")
         else:
-            console.say(f"  ok    {name}")
+            console.say(f"  ok    {name}{_LIMITS.get(name, '')}")
     protection = None
     with suppress(CommandError, OSError):  # reported by the checks
         protection = protection_status(home)["protection"]
@@ -77,6 +85,7 @@ def _checks(screen: str | None, passphrase_file: str | None) -> dict[str, Check]
     return {
         **machine_checks(),
         "key vault": partial(vault_and_keys, passphrase_file),
+        "records": all_records,
         "search index": check_ocr,
         "video encoder": check_system.encoder,
         "display": partial(check_system.screen, screen),

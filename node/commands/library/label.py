@@ -67,12 +67,13 @@ def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
         changes = [caller.ask(HOLD, HoldArguments(session=sessions[0], reason=reason))]
     if args.release:
         _warn_of_several_holds(changes, console)
-    return _print_result(
-        args,
-        console,
-        changes,
-        lambda change: "is on hold and cannot be deleted" if change["legal_hold"] else "is not on hold",
-    )
+    return _print_result(args, console, changes, _describe_hold)
+
+
+def _describe_hold(change: AnnotationChange) -> str:
+    if change["legal_hold"]:
+        return "is on hold and cannot be deleted"
+    return "was released from its hold" if change["changed"] else "is not on hold"
 
 
 def _warn_of_several_holds(changes: list[AnnotationChange], console: Console) -> None:

@@ -8,7 +8,7 @@ from node import value_parsers
 from node.commands import date_options
 from node.commands.options import CommandParser, SingleValue
 from node.console import Console, format_count
-from node.exits import NotFoundError, UsageError
+from node.exits import ErrorId, NotFoundError, UsageError
 from node.ordinary_text import fold_text
 from node.sessions.listing import STATES, ListedSession, Selection, list_sessions
 from node.sessions.local import LocalSessions
@@ -59,7 +59,9 @@ def matching_sessions(
     if in_local_time != wanted:
         _warn_of_local_time(console, rows, list_sessions(sessions, in_local_time, caller.unlock).rows)
     if not rows:
-        raise NotFoundError("no session matches: `lucid-node sessions` lists all")
+        if args.since is not None and args.until is not None and args.since >= args.until:
+            raise UsageError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)
+        raise NotFoundError("no session matches: `lucid-node sessions` lists all", ErrorId.SESSION_NOT_FOUND)
     return rows
 
 

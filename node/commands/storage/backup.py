@@ -12,7 +12,7 @@ from pathlib import Path
 from consensus.ids import Millis
 from node.backup.create import back_up_and_record
 from node.backup.destinations.cache import read_access
-from node.backup.destinations.connection import destination_warnings, open_destination
+from node.backup.destinations.connection import destination_warnings, open_destination, refuse_new_directory_inside
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.destinations.vaults import OpenedSeries, open_series, vault_names
@@ -85,7 +85,10 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
 @_with_destination
 def backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
+    from node.lost_files import BACKUP_CHECKS
+
     home.check()
+    refuse_new_directory_inside(store, home.path)
     options = replace(
         options_from_config(home, _settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init
     )
@@ -96,7 +99,8 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
 
         run_retention(home, secrets, console)
     with erasing_afterwards(home, secrets, console.warn):
-        made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
+        source = BackupSource.of(home, BACKUP_CHECKS)
+        made = back_up_and_record(source, secrets, store, options, _progress(console, "sent"))
     sessions = format_count(made.closed, "session is", "sessions are")
     if made.faults:
         console.logged_outcome = "failed"
@@ -155,9 +159,10 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
 
 @_with_destination
 def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
-    """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
+    """Restore a snapshot. Exit with 1 if expected recordings, sessions or files are missing."""
     from node.backup.restore import RestoreRequest, restore_home
     from node.backup.restore_target import check_target, open_with_own_keys
+    from node.lost_files import find_restorable_damage
 
     target = Home(Path(args.folder).absolute())
     request = RestoreRequest(
@@ -194,6 +199,9 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
     if target.network.exists():
         console.say("If this node is a voter, it waits before it votes again: start it, and see `lucid-node status`.")
+    remedy = "choose an earlier snapshot from `lucid-node backup list` with --snapshot, and copy the file from there"
+    damaged = (f"{file} was damaged when it was backed up: {remedy}" for file in find_restorable_damage(target.path))
+    came = replace(came, faults=(*came.faults, *damaged))
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
     came = replace(came, faults=(*choice.faults, *came.faults))
@@ -205,10 +213,11 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
 def check_backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
     from node.backup.restore_test import RestoreTest, lacks_vault
+    from node.lost_files import BACKUP_CHECKS
 
     home.check()
     held = unlock(home, args.passphrase_file)
-    source = BackupSource.of(home)
+    source = BackupSource.of(home, BACKUP_CHECKS)
     if args.keys is None and lacks_vault(source, held, store):  # the test reports that, and checks the rest
         series = OpenedSeries(SnapshotSeries.of(held), held, seal_vault(held, None))
     else:

@@ -244,6 +244,8 @@ def _parse_position(data: bytes) -> _Position:
     position = _Position(**json.loads(data))
     for text in (position.last, *position.open_sessions):
         _key(text)
+    if not isinstance(position.started_at, int | float):
+        raise TypeError("the start is not a time")
     return position
 
 

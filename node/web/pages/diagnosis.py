@@ -14,9 +14,11 @@ from typing import Final
 from node.alerts.findings import Finding
 from node.alerts.rules import RULES
 from node.alerts.state import load_health_state
+from node.exits import CommandError
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import StoredStatus, stored_status
 from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.backup_receipts import DIRECTORY as RECEIPTS
 
 REUSE_S: Final = 60.0
@@ -31,6 +33,17 @@ class Diagnosis:
     """Each finding with the name of its check."""
     alerts: tuple[tuple[frozenset[str], Finding], ...]
     """Each firing alert, after the codes of the findings that would report the same problem."""
+
+
+class HomeWithDefaults(Home):
+    """A data directory whose status can be shown beside the finding that its settings are invalid. Only for reading."""
+
+    def config(self) -> Config:
+        """Return the settings, or the defaults if they cannot be used."""
+        try:
+            return super().config()
+        except CommandError:
+            return Config()
 
 
 class Diagnoses:
@@ -65,7 +78,7 @@ def _diagnose(home: Home) -> Diagnosis:
     checks = {name: check for name, check in machine_checks().items() if name != "daemon"}
     firing = load_health_state(home).firing
     return Diagnosis(
-        stored_status(home),
+        stored_status(HomeWithDefaults(home.path)),
         tuple((name, finding) for name, findings in run_checks(home, checks) for finding in findings),
         tuple(
             (frozenset(rule.codes), Finding(rule.codes[0], firing[rule.alert].says))

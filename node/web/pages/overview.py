@@ -20,7 +20,7 @@ from node.sharing.calls import DESKS
 from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
-from node.web.pages.diagnosis import Diagnoses
+from node.web.pages.diagnosis import Diagnoses, HomeWithDefaults
 from node.web.rendering import page
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages.descriptions import titles_of
@@ -51,6 +51,7 @@ async def show_history(request: Request, ask: DaemonClientDep, period: str = "da
 def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str, Any]:
     """Return the data of `status` and `doctor`, and what is running. Blocks."""
     diagnosis = diagnoses.current(is_forced=is_reloaded)
+    home = HomeWithDefaults(home.path)
     status: Mapping[str, Any]
     try:
         reported = ask(home.path, STATUS)

@@ -46,6 +46,7 @@ async def show_accounts(request: Request) -> Response:
     known = accounts(request)
     values: dict[str, object] = {
         "accounts": [account | {"codes": known.recovery_codes_left(account["name"])} for account in known.all()],
+        "damage": known.damage("accounts"),
         "is_first": not known.operators(),
         "roles": list(ROLES),
         "next": request.query_params.get("next", ""),

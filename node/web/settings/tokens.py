@@ -18,7 +18,8 @@ router: Final = APIRouter(prefix="/settings/tokens", dependencies=[*OPERATOR, fo
 
 def _page(request: Request, token: str = "") -> Response:
     tokens = sorted(accounts(request).tokens(), key=lambda token: token["name"])
-    return page(request, "settings_tokens.html", tokens=tokens, scopes=list(Scope), token=token)
+    damage = accounts(request).damage("tokens")
+    return page(request, "settings_tokens.html", tokens=tokens, damage=damage, scopes=list(Scope), token=token)
 
 
 @router.get("", dependencies=[NOT_LOGGED])

@@ -34,6 +34,15 @@ NETWORK = "network"
 FORMER_NETWORKS = "networks/*:unreadable"
 """Without them, it is unknown which networks the sessions may belong to."""
 WRITING = f"{SETTINGS} {KEYS} {STORE} {LOG} {NETWORK} chunks/:unreadable journals/:unreadable"
+RESTORABLE = " ".join(
+    f"{name}:changed"
+    for name in (
+        *("access", "agreements/*", "eras/seed", "machines", "moving", "names/*", "network.next", "networks/*"),
+        *("*onion", "payrolls/*", "policies/*", "torrc", "updates"),
+        *("web/accounts/*", "web/local/*", "web/proofs/*", "web/recovery/*", "web/tokens/*"),
+    )
+)
+"""A snapshot without an intact copy of these is incomplete."""
 DAEMON = (
     f"{SETTINGS} {KEYS} {STORE} {NETWORK} chunks/:unreadable journals/:unreadable eras/* {FORMER_NETWORKS} network.next"
 )
@@ -101,7 +110,7 @@ def command_probes(used):
             checks="vault redo store/data.mdb chunks/N/N* moved/N/N* admin-log/entries/* timestamps/N/*:garbled",
         ),
         command("scrub", needs=f"{WRITING} {reading} admin-log/* node-id timestamps/* search/*:unreadable"),
-        command("backup --to {root}/backup", needs=f"{WRITING} {CHUNKS} *:unreadable"),
+        command("backup --to {root}/backup", needs=f"{WRITING} {CHUNKS} {RESTORABLE} *:unreadable"),
         command("backup list --from {root}/backup", needs=f"{SETTINGS} {KEYS}"),
         command("keys show", needs=f"{KEYS} {NETWORK}"),
         command(
