@@ -96,8 +96,10 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
                     await trio.sleep(0.05)
 
         async def drags(page: Page) -> None:
-            await page.send_input(["m", 200, 200], DOWN, ["m", 250, 220])
-            await pressed(True, "he pressed it")
+            with within(lambda: "the guest's press does not arrive"):  # it is refused just after a cancelled drag
+                while not looking.screen().root.query_pointer().mask & LEFT_BUTTON:
+                    await page.send_input(["m", 200, 200], DOWN, ["m", 250, 220])
+                    await page.wait_for_frames()
 
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with guest(homes.path(1), invitation) as (visiting, page):

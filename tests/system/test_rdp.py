@@ -13,6 +13,7 @@ import trio
 
 from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.input.input_stream import RESUME_S
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
@@ -67,7 +68,8 @@ class GuestScreen:
                 while not there.exists():
                     await self.xdotool("mousemove", "550", "400", "click", "1")
                     await self.types(f"touch {there}")
-                    await trio.sleep(0.5)
+                    with trio.move_on_after(RESUME_S + 2):  # after a reconnection, input resumes only after a pause
+                        await awaited("first command", there.exists)
             yield
 
 
@@ -86,6 +88,25 @@ async def check_clipboard(eyes: str, sharing: Program) -> None:
         assert came == ["Grüße, und zurück"]
         nursery.cancel_scope.cancel()
     own.close()
+
+
+async def check_keyboard_returns_after_a_pause(eyes, sharing, visiting, received):
+    async def go_on_typing():
+        while not has_noticed.is_set():
+            await eyes.xdotool("type", "zzzzzzzz")
+
+    await visiting.until("You may use: copy, mouse, paste.")
+    has_noticed = trio.Event()
+    await eyes.xdotool("type", "zzzzzzzz")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(go_on_typing)
+        await sharing.type("allow keyboard")
+        await visiting.until("some of it may be missing")
+        has_noticed.set()
+    await visiting.until("You may use: copy, keyboard")
+    await eyes.xdotool("type", "again")
+    await awaited("key after the pause", lambda: received.read_bytes().endswith(b"again"))
+    assert b"zz" not in received.read_bytes()
 
 
 async def check_second_guest_refused(sharing: Program, other: Path) -> None:
@@ -141,6 +162,7 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
                         await eyes.xdotool("click", "1")
                         await awaited("click there", lambda: CLICK in received.read_bytes())
                         assert received.read_bytes().partition(CLICK)[0] == b"from afar"
+                        await check_keyboard_returns_after_a_pause(eyes, sharing, visiting, received)
                         await check_second_guest_refused(sharing, net.nodes[0].home.path)
                         await sharing.type(f"end {guest.node.hex()[:8]}")
                         assert await visiting.wait() == 1

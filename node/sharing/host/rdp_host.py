@@ -259,6 +259,9 @@ class RdpGuest(Guest):
         self._hear = hear
         self._audit = audit
         self._opened_at = trio.current_time()
+        self._is_stopped = False
+        """Whether the guest was last told to pause."""
+        self._until_check = trio.CancelScope()
         self._status = dict[str, object]()
         """The desktop's last RIGHTS message."""
         self._wait_until_allowed = wait_until_allowed
@@ -289,10 +292,12 @@ class RdpGuest(Guest):
             self._rights = fields["allowed"] if kind is SharingMessageKind.RIGHTS else []
             if self._begun.is_set():
                 self._attach_devices()
+                self._until_check.cancel()  # a device returns at once if nothing was lost
         if kind is SharingMessageKind.RIGHTS:
             self._status = fields
             fields = fields | {"tick": 1 + int(trio.current_time() - self._opened_at)}
-            if self._begun.is_set() and self._server.gate.is_stopped:
+            self._is_stopped = self._begun.is_set() and self._server.gate.is_stopped(self._rights, trio.current_time())
+            if self._is_stopped:
                 fields = {"suspended": STOPPED} | fields
         super().enqueue(kind, fields)
 
@@ -321,18 +326,20 @@ class RdpGuest(Guest):
 
     async def _check_presses(self) -> None:
         gate, presses = self._server.gate, await self._server.take_presses()
-        was_stopped = gate.is_stopped
-        if lost := gate.note_presses(presses, self._rights, trio.current_time()):
+        now = trio.current_time()
+        if lost := gate.note_presses(presses, self._rights, now):
             keys, clicks = lost[Right.KEYBOARD], lost[Right.MOUSE]
             self._audit("input_lost", node=self.node.hex(), reason=LOST, keys=keys, clicks=clicks)
         self._attach_devices()
-        if gate.is_stopped != was_stopped and self._rights:
+        if gate.is_stopped(self._rights, now) != self._is_stopped and self._rights:
             self.enqueue(SharingMessageKind.RIGHTS, self._status)
 
     async def _watch_presses(self) -> None:
         while True:
+            self._until_check = trio.CancelScope()
             await self._check_presses()
-            await trio.sleep(WATCH_S)
+            with self._until_check:
+                await trio.sleep(WATCH_S)
 
     async def _relay(self) -> None:
         await self._wait_until_allowed()

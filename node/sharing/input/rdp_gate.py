@@ -31,8 +31,6 @@ class RdpGate:
     """The devices of one RDP guest."""
 
     def __init__(self) -> None:
-        self.is_stopped = False
-        """Whether a device that the guest may use is held back."""
         self._granted = set[Right]()
         self._withdrawn = set[Right]()
         self._typed_at = self._dropped_at = self._held_at = -inf
@@ -42,6 +40,10 @@ class RdpGate:
         self._withdrawn |= self._granted - {*rights}
         self._granted |= CONTROL & {*rights}
         return [right for right in rights if right not in self._withdrawn]
+
+    def is_stopped(self, rights: Collection[Right], now: float) -> bool:
+        """Return whether a device that the guest may use waits for the guest to pause."""
+        return bool(self._withdrawn & {*rights}) and now - max(self._dropped_at, self._held_at) < RESUME_S
 
     def connect(self, now: float) -> None:
         """Note a new connection, which a client may make by itself while its user goes on typing."""
@@ -61,7 +63,6 @@ class RdpGate:
             self._typed_at = now
         if lost:
             self._dropped_at = now
-        if now - max(self._dropped_at, self._held_at) >= RESUME_S:
+        if not self.is_stopped(rights, now):
             self._withdrawn -= {*rights}
-        self.is_stopped = bool(self._withdrawn & {*rights})
         return lost if is_new else Counter()
