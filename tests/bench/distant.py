@@ -121,6 +121,7 @@ class _Layout:
                 self.results[name].first_picture.append(sessions[name].first_picture_s)
                 if name == THIS_IN_BROWSER:  # this version's sessions come first
                     settled = trio.current_time() + plan.SETTLING_S
+                    await trio.sleep(plan.HEAD_START_S if is_short else 0)
             if is_short:
                 settled = trio.current_time() + plan.SHORT_SETTLING_S
             await run_concurrently(*[self._time_echo] * ECHOES)

@@ -20,6 +20,8 @@ MBITS: Final = (4, 1)
 SETTLING_S: Final = 120.0
 SHORT_SETTLING_S: Final = 60.0
 """The same for `--short`, counted from the last product's first picture."""
+HEAD_START_S: Final = 25.0
+"""The time for this version's temporary addresses, before 0.4.0 uses up the circuit budget of their common tor."""
 CALM_KEYS: Final = 20
 STALLED_KEYS: Final = 60
 """The keys that are typed without stalls, and then with them, about one per second."""
