@@ -16,7 +16,7 @@ from consensus.signing import KeyPair
 from node.control.client import short_socket_path
 from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import CONFIRMING
-from node.sharing.host.owner_view import NO_INDICATOR
+from node.sharing.host.owner_view import NO_INDICATOR, UNREACHABLE
 from node.sharing.host.portal_consent import WITHHELD
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.input.devices import WINDOW_ONLY
@@ -288,7 +288,8 @@ async def test_owner_and_guest_are_told_the_true_state(home: Path, monkeypatch: 
                 for text in (b"first", b"<b>second</b>\nline"):
                     await guest.send(Kind.CHAT, text)
                 await notified(desktop, "writes: &lt;b&gt;second&lt;/b&gt; line")
-                assert [shown.buttons for shown in await desktop.owner.notifications()] == [(), ()]
+                notifications = await desktop.owner.notifications()  # without a network, one may be about the link
+                assert [shown.buttons for shown in notifications if UNREACHABLE not in shown.body] == [(), ()]
                 await check_request_across_lock_and_dialog(desktop, share, guest)
                 await check_empty_clipboard(desktop, share, guest)
             await notified(desktop, "has disconnected.")
