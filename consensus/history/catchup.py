@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
 from consensus.blocks.actions import BeginsLater
-from consensus.blocks.block import BLOCK_BYTES_MAX, BlockHeader
+from consensus.blocks.block import BLOCK_BYTES_MAX, Block, BlockHeader, SignedHeader
 from consensus.history.ancestry import Ancestry
 from consensus.ids import Digest, NodeId
+from consensus.members.admission import SignatureList
 from consensus.records import Most, Size, pack, unpack
 
 ANSWER_BLOCKS: Final = 64
@@ -20,6 +21,8 @@ ANSWER_BYTES: Final = 1 << 20
 QUESTION_IDS: Final = 32
 _NEAREST: Final = 8
 _SPREAD: Final = 15
+_NO_SIGNATURES: Final = SignatureList(1, (bytes(64),))
+_UNSIGNED_END: Final = pack(_NO_SIGNATURES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +39,16 @@ class BlockAnswer:
 
     VERSION: ClassVar = 1
     blocks: Annotated[tuple[Annotated[bytes, Most(BLOCK_BYTES_MAX)], ...], Most(ANSWER_BLOCKS)]
+
+
+def without_signatures(block: Block) -> bytes:
+    """Encode a block that was verified only by its ID, which does not cover the signatures."""
+    return pack(Block(SignedHeader(block.header, _NO_SIGNATURES), block.body))
+
+
+def replayable(data: bytes | None) -> bytes | None:
+    """Return a stored block unless it lacks its signatures. A peer would reject it, and ban the sender."""
+    return None if data is None or data.endswith(_UNSIGNED_END) else data
 
 
 def build_locator(recent: Iterable[Digest], past: Ancestry) -> bytes:
@@ -69,6 +82,10 @@ def blocks_after_locator(
     peer. The branch is the final chain followed by `path`, which starts with the last final block. `stored` reads a
     block. Raise MalformedError for an invalid locator.
     """
+
+    def signed(name: Digest) -> bytes | None:
+        return replayable(stored(name))
+
     known = unpack(BlockQuestion, asked).known
     heights = [past.height + path.index(name) if name in path else past.height_of(name) for name in known]
     newest = max((height for height in heights if height is not None), default=None)
@@ -76,11 +93,11 @@ def blocks_after_locator(
     for height in range(newest + 1, newest + 1 + ANSWER_BLOCKS) if newest is not None else ():
         at = height - past.height
         name = path[at] if 0 <= at < len(path) else past.at(height)
-        data = None if name is None else stored(name)
+        data = None if name is None else signed(name)
         if data is None or sum(map(len, blocks)) + len(data) > ANSWER_BYTES:  # a single block always fits
             break
         blocks.append(data)
-    if not blocks and newest is not None and (oldest := past.oldest(newest, stored)) is not None:
+    if not blocks and newest is not None and (oldest := past.oldest(newest, signed)) is not None:
         blocks.append(oldest)
     return pack(BlockAnswer(tuple(blocks)))
 

@@ -24,6 +24,7 @@ from consensus.history.handover_log import HAND_OVERS, HandOverLog
 from consensus.history.proof import (
     PROOF_BYTES_MAX,
     ChainVerdict,
+    Finality,
     InvalidProofError,
     Verify,
     check,
@@ -64,6 +65,8 @@ class VerifiedCheckpoint(NamedTuple):
     """The remaining sections of the checkpoint file. They hold the execution layer's data and are not verified here."""
     voter_sets: tuple[tuple[int, Digest], ...] = ()
     """The epoch and fingerprint of every voter set since the genesis."""
+    steps: tuple[tuple[bytes, Finality], ...] = ()
+    """Each finalisation in the proof, with the encoded voters who signed it."""
 
     @property
     def point(self) -> Point:
@@ -147,4 +150,7 @@ def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Ver
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(hand_over)) for at, hand_over in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]
     kept += [Keep(PROOF, (LAST,), proof_row(proof)), Keep("snapshot", (LAST,), snapshot)]
-    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]), tuple(voter_sets(proof, trust)))
+    signers = [trust.voters, *(hand_over.successors for hand_over in proof.hand_overs)]
+    signed = [*(hand_over.finality for hand_over in proof.hand_overs), proof.finality]
+    steps = tuple((voters, finality) for voters, finality in zip(signers, signed, strict=True) if finality)
+    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]), tuple(voter_sets(proof, trust)), steps)
