@@ -47,6 +47,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the storage quota is used up, so nothing can be recorded"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: ReplicaDiskFails
+        expr: max without (code) (lucid_finding{code=~"replicas[.]disk"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the replica disk cannot be used"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: HoldsFillDisk
         expr: max without (code) (lucid_finding{code=~"hold[.]room"}) > 0
         for: 0m

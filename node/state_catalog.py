@@ -34,6 +34,7 @@ from node.search.index_files import SEARCH_REVISION
 from node.sessions.backup_receipts import RECEIPT
 from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.storage.offload import OFFLOAD_POSITION
+from node.sessions.storage.replica_disk import REPLICA_LOCATION
 from node.sessions.storage.store_location import STORE_MOVE
 from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES
@@ -83,6 +84,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     PORTAL_CONSENT,
     RECEIPT,
     RECEIVED_BATCH,
+    REPLICA_LOCATION,
     SEARCH_REVISION,
     SAVED_POLICY,
     SEND_PROBLEM,

@@ -21,7 +21,7 @@ from consensus.replicas.deposits import CHALLENGED, Segment, prove_segments
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay import machine
-from node.overlay.replica_protocol.host_messages import Discard, Fetched, ReadSegments, SegmentsRead
+from node.overlay.replica_protocol.host_messages import Discard, Discarded, Fetched, ReadSegments, SegmentsRead
 from node.overlay.replicas.custody import ReplicateLimits, Signs
 from node.overlay.replicas.replicate import Replicator
 
@@ -181,6 +181,7 @@ class SimulatedStorageNode:
                     continue
                 if type(fact) is Discard:
                     self.disk.pop(fact.root, None)
+                    left += self.part.on_command(now, 0, Discarded(*fact))
             left.append(action)
         return left
 

@@ -47,6 +47,7 @@ RULES: Final = (
     AlertRule(
         "QuotaFull", Severity.WARNING, "the storage quota is used up, so nothing can be recorded", ("quota.full",)
     ),
+    AlertRule("ReplicaDiskFails", Severity.WARNING, "the replica disk cannot be used", ("replicas.disk",)),
     AlertRule("HoldsFillDisk", Severity.WARNING, "sessions on legal hold use most of the disk space", ("hold.room",)),
     AlertRule("StoreDamaged", Severity.CRITICAL, "the record store is damaged", ("store.damaged", "store.missing")),
     AlertRule(

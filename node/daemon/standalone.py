@@ -36,6 +36,7 @@ from node.sessions.recording.open_sessions import OpenSessions
 from node.sessions.records import HOLDS, load_open
 from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.replication_status import ReplicationTally
+from node.sessions.storage.replica_disk import replica_directory
 from node.sharing.desktop_api import DesktopApi
 from node.sharing.links.link_onion import LinkApi
 from node.store.chunks.replicas import ReplicaFiles
@@ -60,7 +61,7 @@ class StandaloneStatusApi:
         self._web = web
         self._tor = tor
         self._parts = parts
-        self._replicas = ReplicaFiles(opened.home.replicas)
+        self._replicas = ReplicaFiles(replica_directory(opened.home))
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

@@ -28,7 +28,7 @@ from node.daemon.features.network_features import (
     WebFeature,
 )
 from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
-from node.daemon.features.session_features import DeletionFeature, ReplicaFeature, SessionFeature
+from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
 from node.log import EventLog
 from node.net.addresses import AddressBook
@@ -77,6 +77,7 @@ class Daemon(DaemonContext):
         """The web UI, if it is enabled."""
         self._replica_feature = ReplicaFeature(self)
         self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self), ContactsFeature(self)]
+        self._features.append(ReplicaDiskFeature(self))
         self._add_chain_features()
         self._features.append(PresenceFeature(self))
         if onion is not None:

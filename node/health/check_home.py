@@ -34,6 +34,7 @@ from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store import redofile
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind
@@ -95,8 +96,11 @@ def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]
 
 def check_failures(home: Home) -> Iterator[Finding]:
     """Report the background work whose last attempt failed."""
-    for message in load_failures(home.path).values():
-        yield Finding("work.failed", message)
+    for activity, message in load_failures(home.path).items():
+        if activity == DISK_FAILURE:
+            yield Finding("replicas.disk", message)
+        else:
+            yield Finding("work.failed", message)
 
 
 def vault_file(home: Home) -> Generator[Finding, None, bool | None]:

@@ -111,7 +111,9 @@ class Home:
     tier_position = _HomePath("moved/position")
     """The progress of the scan for chunks to move to external storage (node/sessions/storage/offload)."""
     replicas = _HomePath("replicas")
-    """Directory of the chunks stored for other nodes."""
+    """Directory of the chunks stored for other nodes, unless `store.replicas_at` names another."""
+    replica_location = _HomePath("replicas.location")
+    """Where those chunks are now (node/sessions/storage/replica_disk)."""
     timestamps = _HomePath("timestamps")
     """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
     search_lock = _HomePath("search.lock")

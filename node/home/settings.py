@@ -212,6 +212,13 @@ class Config:
         _GIGABYTES,
         parse=value_parsers.quota,
     )
+    replicas_at: str = _setting(
+        "store.replicas_at",
+        "",
+        "The existing directory in which other nodes' chunks are kept. When it changes, the node moves them there. "
+        "If empty, they are kept in the data directory.",
+        TextFormat("|/.+", "an absolute directory path, or empty"),
+    )
     admitted_only: bool = _setting(
         "store.admitted_only",
         default=False,

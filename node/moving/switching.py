@@ -31,6 +31,7 @@ from node.sessions.deletions.queries import LEAVING
 from node.sessions.index.editions import editions_of
 from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.replicas.placement import PLACEMENTS
+from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE, replica_directory
 from node.sessions.storage.tiers import chunks_of
 from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows
@@ -95,8 +96,9 @@ async def _set_aside(home: Home, store: Store, terms: NetworkTerms) -> None:
     file = former_network_file(home.former_networks, network)
     for path in (home.payrolls, home.contacts, home.invited):
         _rename(path, file.with_name(path.name))
-    for folder in folders(home.replicas):  # the directory itself may be another disk
-        _rename(folder, home.replicas / network.hex() / folder.name)
+    replicas = replica_directory(home)
+    for folder in folders(replicas):  # the directory itself may be another disk
+        _rename(folder, replicas / network.hex() / folder.name)
     _rename(home.network, file)
 
 
@@ -152,8 +154,8 @@ async def _clear(home: Home, store: Store) -> None:
     await trio.to_thread.run_sync(_empty, home.chain)
     for file in (home.leaving, home.provisional):
         file.unlink(missing_ok=True)
-    for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic"):  # they may never run again
-        clear_failure(home.path, activity)
+    for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic", DISK_FAILURE, MOVE_FAILURE):
+        clear_failure(home.path, activity)  # they may never run again
 
 
 async def _put_back(home: Home, store: Store, network: Network) -> None:
@@ -167,8 +169,9 @@ async def _put_back(home: Home, store: Store, network: Network) -> None:
     await _for_each_row(store, PLACEMENTS, (), withdraw_if_deleted)
     for path in (home.payrolls, home.contacts, home.invited):
         _rename(former_network_file(home.former_networks, network).with_name(path.name), path)
-    for folder in folders(home.replicas / network.hex()):
-        _rename(folder, home.replicas / folder.name)
+    replicas = replica_directory(home)
+    for folder in folders(replicas / network.hex()):
+        _rename(folder, replicas / folder.name)
 
 
 async def _for_each_row(

@@ -27,7 +27,7 @@ class AdvertiserHarness:
         self.bounds, self.offered = list[KeepAtMost](), list[int]()
         self.log = io.StringIO()
         parts: Any = (
-            SimpleNamespace(spare=lambda: self.spare),
+            SimpleNamespace(is_paused=False, spare=lambda: self.spare),
             SimpleNamespace(submit=self.bounds.append, clock=SimpleNamespace(now=lambda: Millis(0))),
             SimpleNamespace(held=lambda: (1, self.held)),
             SimpleNamespace(advertise=lambda advert: self.offered.append(advert.capacity)),

@@ -152,6 +152,12 @@ CODES: Final = {
             "A write, a removal or a delivery failed in the background.",
             "Remove the cause. The finding ends when the work next succeeds.",
         ),
+        (
+            "replicas.disk",
+            WARN,
+            "The disk with other members' replicas is missing, read-only or failing.",
+            "Follow the message. The node resumes by itself when the disk works again.",
+        ),
         ("file.unreadable", FAIL, "A file could not be read during a check.", "Check its permissions and the disk."),
         ("file.open", WARN, "Other users can access a private file.", "Run `chmod 600` on it."),
     ),

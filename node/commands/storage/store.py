@@ -6,16 +6,19 @@ from functools import partial
 
 import trio
 
+from consensus.ids import NodeId
+from node.commands.confirming import add_yes
 from node.commands.desktop.recover import run_guarded
 from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, Progress, format_count
-from node.exits import DONE, NO, UsageError
+from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
 from node.sessions.storage import store_location
+from node.sessions.storage.replica_disk import claim_replica_directory, directory_of
 from node.sessions.storage.tier_marker import TierRegistration
 from node.sessions.storage.tiers import chunks_of, offload_settings
-from node.wallet.passphrases import unlock
+from node.wallet.passphrases import public_node_id, unlock
 
 _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
 
@@ -54,6 +57,30 @@ def define_claim_chunks(parser: CommandParser) -> None:
         action="store_true",
         help="accept a location that has none of the recordings, because the old one is lost",
     )
+
+
+def claim_replicas(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Use the configured replica directory as it is, after the loss of the replica disk."""
+    home.check()
+    node = public_node_id(home) or NodeId(unlock(home, args.passphrase_file).identity.public)
+    folder = directory_of(home, home.config().replicas_at)
+    if not console.confirm(f"Give up all replicas that are not in {folder}?", "nothing was changed", yes=args.yes):
+        return NO
+    with explain_os_errors(f"cannot use {folder}"):
+        claim_replica_directory(home, node)
+    console.say(f"Replicas are now kept in {folder}. The other members replace those that are missing.")
+    console.result({"directory": str(folder)})
+    return DONE
+
+
+def _define_claim_replicas(parser: CommandParser) -> None:
+    parser.describe(
+        logged(claim_replicas),
+        "Uses the directory that store.replicas_at names as it is, and gives up the replicas that are not in it. "
+        "A disk that was only unplugged needs no command.",
+        examples=["lucid-node store claim-replicas"],
+    )
+    add_yes(parser)
 
 
 def status(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -215,6 +242,7 @@ def define_store(parser: CommandParser) -> None:
     parser.add_command("drop", "remove the records from MongoDB after moving them back", _define_drop)
     parser.add_command("cluster", "print the mongosh commands that shard the records", _define_cluster)
     parser.add_command("claim-chunks", "take over the recordings at store.chunks_to", define_claim_chunks)
+    parser.add_command("claim-replicas", "continue without a lost replica disk", _define_claim_replicas)
 
 
 def _define_status(parser: CommandParser) -> None:

@@ -7,8 +7,10 @@ from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
 from node.sessions.deletions.worker import DeletionWorker
+from node.sessions.replicas.disk_upkeep import DiskUpkeep
 from node.sessions.replicas.recount import follows_older_release, recount
 from node.sessions.replicas.restore_api import RestoreApi
+from node.sessions.storage.replica_disk import ReplicaDisk
 
 
 class ReplicaFeature:
@@ -31,6 +33,23 @@ class ReplicaFeature:
 
     def _count(self) -> None:
         self.recounted += 1
+
+
+class ReplicaDiskFeature:
+    """The disk that holds the replicas."""
+
+    def __init__(self, context: DaemonContext) -> None:
+        disk = ReplicaDisk(context.opened.home, context.me, context.replicas)
+        inventory = context.peer.replicate.inventory
+        interval_s = context.peer.limits.upkeep_ms / 1000
+        self._upkeep = DiskUpkeep(disk, context.host, inventory, context.storage.custodian, context.log, interval_s)
+        self._upkeep.on_resumed = context.offering.wake
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Check the disk before any space is offered, and keep checking it. The host must be running."""
+        await self._upkeep.check()
+        tasks.keep("replica disk", self._upkeep.watch)
+        tasks.keep("replica files", self._upkeep.maintain)
 
 
 class SessionFeature:

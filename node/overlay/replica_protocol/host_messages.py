@@ -1,8 +1,8 @@
 """The commands and events that pass between the replication state machine and its host.
 
 The host stores the bytes. The state machine sends it requests as `Noted` events (Fetch, Serve, ReadSegments, Discard)
-and receives the results as commands (Fetched, SegmentsRead), which need no `Finished`. A replica is identified by its
-root.
+and receives the results as commands (Fetched, SegmentsRead, Discarded), which need no `Finished`. A replica is
+identified by its root.
 
 Source: docs/internals/protocol.md §4, docs/internals/architecture.md.
 """
@@ -153,10 +153,31 @@ class SegmentsRead(NamedTuple):
 
 
 class Discard(NamedTuple):
-    """Request to the host: delete this replica."""
+    """Request to the host: delete this replica, and respond with Discarded once it is gone."""
 
     chunk: Digest
     root: Digest
+
+
+class Discarded(NamedTuple):
+    """The host's report that a replica is no longer on its disk."""
+
+    chunk: Digest
+    root: Digest
+
+
+class ReplicaMissing(NamedTuple):
+    """The host's report that its disk works, but has no intact file for a recorded replica."""
+
+    root: Digest
+
+
+class ReplicaFound(NamedTuple):
+    """The host's report of a replica file without a record. The result is whether the file is now accounted for."""
+
+    root: Digest
+    deposit_file: bytes
+    is_intact: bool
 
 
 class Stored(NamedTuple):

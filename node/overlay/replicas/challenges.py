@@ -391,7 +391,8 @@ class ChallengeScheduler:
             chunk, receipt = frame.items[at][0], frame.items[at][1]
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
-                actions.append(Send(peer, Channel.REPLICAS, frames.encode_released(chunk)))
+                if chunk not in self._custodies.removals:  # the frame would confirm a deletion
+                    actions.append(Send(peer, Channel.REPLICAS, frames.encode_released(chunk)))
                 continue
             if peer != custody.deposit.owner and peer not in custody.holders:
                 continue  # 512 KiB for any requester would allow amplification; a replaced holder is not at fault

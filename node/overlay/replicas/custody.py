@@ -13,7 +13,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas import deposits
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
-from node.overlay.machine import Persist
+from node.overlay.machine import Persist, Verify
 from node.overlay.replica_protocol.host_messages import Place
 from node.overlay.replica_protocol.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
 from node.overlay.replica_protocol.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
@@ -21,7 +21,7 @@ from node.overlay.replica_protocol.replica_frames import SignedReceipt
 
 TABLE: Final = "replicas"
 """The table for per-chunk rows: ("at", chunk) is a custody, ("in", chunk) an incoming transfer, and ("barred", chunk,
-node) a holder that served corrupt data.
+node) a holder that served corrupt data. ("rebuilt", chunk) marks a custody that was rebuilt from its deposit file.
 """
 
 
@@ -337,3 +337,30 @@ def read_incoming(data: bytes, network: Network) -> tuple[deposits.Deposit, byte
             return deposits.read_deposit(packed, network), packed, signature, j, NodeId(leader)
         case _:
             raise MalformedError("the stored record of an incoming replica transfer is invalid")
+
+
+def encode_deposit_file(custody: Custody) -> bytes:
+    """Encode the file beside a replica from which its record can be rebuilt."""
+    receipts: list[Value] = [holding.signed for holding in custody.holders.values()]
+    return encode([1, custody.packed, custody.signature, receipts])
+
+
+def read_deposit_file(data: bytes, network: Network, verify: Verify, now: Millis) -> Custody:
+    """Rebuild a record, without our receipt. Other holders count once they pass a challenge. Raises MalformedError."""
+    match decode(data):
+        case [1, bytes(packed), bytes(signature), list(receipts)]:
+            deposit = deposits.read_deposit(packed, network)
+        case _:
+            raise MalformedError("a replica's deposit file is invalid")
+    if not verify(deposit.owner, signature, deposits.signable(deposit)):
+        raise MalformedError("a replica's deposit file has an invalid signature")
+    custody = Custody(deposit, packed, signature, owned=False)
+    for item in receipts:
+        match item:
+            case [bytes(body), bytes(signed)]:
+                receipt = deposits.read_receipt(body, network)
+                if receipt.chunk == deposit.chunk and verify(receipt.holder, signed, deposits.signable(receipt)):
+                    custody.holders[receipt.holder] = HolderState(receipt, SignedReceipt(body, signed), now, live=False)
+            case _:
+                pass
+    return custody

@@ -23,6 +23,7 @@ from node.overlay.replicas.custody_index import (
     read_totals,
     rebuild,
 )
+from node.overlay.replicas.withdrawal import Removals
 from node.overlay.rows import RowAccess, walk
 
 CACHED: Final = 256
@@ -43,6 +44,7 @@ class CustodyTable(Mapping[Digest, Custody]):
         self._network = network
         self._limits = limits
         self.rows = rows
+        self.removals = Removals(rows)
         self.watched: dict[Digest, Custody] = {}
         self._cached: dict[Digest, Custody] = {}
         self._footprints: dict[Digest, Footprint] = {}
@@ -126,6 +128,15 @@ class CustodyTable(Mapping[Digest, Custody]):
         """Return the nodes that have served corrupt data for this chunk."""
         return [NodeId(bytes(key[2])) for key, _ in walk(self.rows, TABLE, ("barred", chunk))]  # type: ignore[arg-type]
 
+    def may_be_deleted(self, custody: Custody) -> bool:
+        """Return whether a record was rebuilt from a file, and no other member has shown that it still wants the chunk.
+
+        The lost records may have included its deletion, so the replica is served but not copied to other nodes.
+        """
+        if len(custody.ring) > 1 or custody.deposit.owner in custody.asked:
+            return False
+        return self.rows.get(TABLE, ("rebuilt", custody.deposit.chunk)) is not None
+
     # Writing
 
     def add(self, custody: Custody, now: Millis) -> None:
@@ -145,6 +156,8 @@ class CustodyTable(Mapping[Digest, Custody]):
         actions: list[Action] = [*self.rows.put(TABLE, ("at", chunk), None), *self._index(custody, Footprint())]
         for node in self.barred(chunk):
             actions += self.bar(chunk, node, barred=False)
+        if self.rows.get(TABLE, ("rebuilt", chunk)) is not None:
+            actions += self.rows.put(TABLE, ("rebuilt", chunk), None)
         self.watched.pop(chunk, None)
         self._cached.pop(chunk, None)
         del self._footprints[chunk]

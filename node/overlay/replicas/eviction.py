@@ -81,7 +81,7 @@ class Evictor:
             if _live(custody) >= REPLICAS or (is_leaving and has_lasting_copies(self._register, custody)):
                 for holding in custody.holders.values():
                     holding.recall |= holding.live and not holding.has_passed_since(proved_since)
-            else:
+            elif not self._custodies.may_be_deleted(custody):
                 actions += self._placing.begin(now, custody.deposit.chunk, custody.mine, None)
         return actions
 

@@ -1,6 +1,6 @@
 """Read-only queries about replication for the host: the holders of each chunk, and the replicas stored here."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice, zip_longest
 from typing import NamedTuple
@@ -9,17 +9,17 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS
-from node.overlay.replica_protocol.host_messages import Place, SignedCustody
+from node.overlay.replica_protocol.host_messages import Discard, Place, SignedCustody
 from node.overlay.replica_protocol.index_pages import page_prefix
 from node.overlay.replica_protocol.replica_frames import SignedReceipt
-from node.overlay.replicas.custody import TABLE, Custody, live_holders
+from node.overlay.replicas.custody import TABLE, Custody, encode_deposit_file, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.rows import walk
+from node.overlay.rows import RowKey, walk
 
 
 class Moves(NamedTuple):
@@ -167,6 +167,29 @@ class Inventory:
         """Return the first replicas that this node holds for others, in the order of their roots."""
         rows = walk(self._custodies.rows, HOLDINGS, ("held",))
         return list(islice(filter(None, (read_held(key, row) for key, row in rows)), most))
+
+    def held_under(self, first_byte: int) -> list[HeldReplica]:
+        """Return the replicas held for others whose roots start with this byte."""
+        replicas = list[HeldReplica]()
+        after: RowKey = ("held", bytes([first_byte]))
+        while rows := self._custodies.rows.page(HOLDINGS, ("held",), after, 16):
+            for replica in filter(None, (read_held(key, row) for key, row in rows)):
+                if replica.root[0] != first_byte:
+                    return replicas
+                replicas.append(replica)
+            after = rows[-1][0]
+        return replicas
+
+    def deposit_file(self, chunk: Digest) -> tuple[Digest, bytes] | None:
+        """Return the root of our replica of a chunk and the content of the file beside it, or None if not held."""
+        custody = self._custodies.peek(chunk)
+        if custody is None or custody.mine < 0:
+            return None
+        return custody.deposit.roots[custody.mine], encode_deposit_file(custody)
+
+    def removals(self) -> Iterator[Discard]:
+        """Iterate over the released replicas whose files have yet to be deleted."""
+        return iter(self._custodies.removals)
 
     def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
         """Return the signed receipt and deposit of the replica with this Merkle root, or None if not held here."""

@@ -207,6 +207,8 @@ class OfferHandler:
             return OfferAnswer.YES if (under_way.leader, under_way.j) == (peer, j) else OfferAnswer.BUSY
         if self._custodies.rows.get(HOLDINGS, ("held", deposit.roots[j])) is not None:
             return OfferAnswer.BUSY  # both would share a file, so releasing one would delete the other
+        if deposit.chunk in self._custodies.removals:
+            return OfferAnswer.BUSY
         if not register.takes(self._me, deposit, j) or not register.permits(deposit.owner, self._me):
             return OfferAnswer.NOT_PLACED
         entity = register.entity(self._me)

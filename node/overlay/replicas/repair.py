@@ -12,7 +12,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replica_protocol import replica_frames as frames
-from node.overlay.replica_protocol.host_messages import Discard, Lost, RejectReplica
+from node.overlay.replica_protocol.host_messages import Lost, RejectReplica
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, ReplicateLimits
@@ -77,7 +77,7 @@ class Repairs:
         seed = self._seeds.get(epoch)
         if seed is None or now < custody.owner_until or self._placing.under_way(chunk):
             return []
-        if now < custody.placing_until and not vacant:
+        if (now < custody.placing_until and not vacant) or self._custodies.may_be_deleted(custody):
             return []
         if repairer(lots(self._network, seed, chunk, epoch), custody.ring) != self._me:
             return []
@@ -111,9 +111,11 @@ class Repairs:
     def on_released(self, now: Millis, peer: NodeId, chunk: Digest) -> list[Action]:
         """Handle a notice that a holder has no replica, or that the owner has deleted the chunk."""
         custody = self._custodies.get(chunk)
-        if custody is not None and not custody.owned and peer == custody.deposit.owner:
-            return self.release(custody)
-        if custody is None or peer not in custody.holders:
+        if custody is None:
+            return self._custodies.removals.on_reminder(peer, chunk)
+        if not custody.owned and peer == custody.deposit.owner:
+            return self._custodies.removals.set_erased(chunk, peer) + self.release(custody)
+        if peer not in custody.holders:
             return []
         if self._watch.is_asking(peer, chunk):
             self._watch.health.on_lost_replica(now, peer)
@@ -187,11 +189,10 @@ class Repairs:
     # Our own membership
 
     def release(self, custody: Custody) -> list[Action]:
-        """Delete the replica that we hold, and notify the chunk's owner and other storage nodes."""
+        """Delete the replica that we hold. The chunk's other members are notified when its file is gone."""
         deposit = custody.deposit
-        frame = frames.encode_released(deposit.chunk)
-        sends = [Send(node, Channel.REPLICAS, frame) for node in custody.members()]
-        return [*self.forget(custody), *sends, Noted(Discard(deposit.chunk, deposit.roots[custody.mine]))]
+        removal = self._custodies.removals.begin(deposit.chunk, deposit.roots[custody.mine], custody.members())
+        return self.forget(custody) + removal
 
     def forget(self, custody: Custody) -> list[Action]:
         """Stop tracking a chunk that this node owned or stored."""

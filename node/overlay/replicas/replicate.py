@@ -37,11 +37,15 @@ from node.overlay.machine import (
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import (
     AdoptReplicas,
+    Discard,
+    Discarded,
     Fetched,
     KeepAtMost,
     Place,
     RejectReplica,
     ReplicaDamaged,
+    ReplicaFound,
+    ReplicaMissing,
     SegmentsRead,
     StoragePolicy,
     Stored,
@@ -50,8 +54,8 @@ from node.overlay.replica_protocol.host_messages import (
 from node.overlay.replica_protocol.limits import Shedding
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas.challenges import ASKS, ChallengeScheduler
-from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs
-from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs, read_deposit_file
+from node.overlay.replicas.custody_index import HOLDINGS, read_held
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.eviction import Evictor
 from node.overlay.replicas.exclusion import Exclusions
@@ -72,7 +76,19 @@ if TYPE_CHECKING:
 
 ROUND: Final[TimerKey] = ("replicate", "round")
 JOBS: Final[TimerKey] = ("replicate", "jobs")
-ORDERS: Final = (Place, WithdrawChunk, RejectReplica, AdoptReplicas, KeepAtMost, StoragePolicy, Fetched, SegmentsRead)
+ORDERS: Final = (
+    Place,
+    WithdrawChunk,
+    RejectReplica,
+    AdoptReplicas,
+    KeepAtMost,
+    StoragePolicy,
+    Fetched,
+    SegmentsRead,
+    Discarded,
+    ReplicaFound,
+    ReplicaMissing,
+)
 """The commands that this component handles."""
 
 
@@ -103,6 +119,7 @@ class Replicator:
         self._rng = rng
         self._limits = limits
         self._keys = keys
+        self._verify = verify
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
         self._epoch = 0
@@ -307,10 +324,15 @@ class Replicator:
                 return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
             case SegmentsRead():
                 actions, damaged = self._watch.on_read(order)
-                damaged += self._self_check.on_read(order)
-                for custody in [self._custodies[chunk] for chunk in dict.fromkeys(damaged) if chunk in self._custodies]:
-                    actions += [Noted(ReplicaDamaged(custody.deposit.chunk, custody.mine)), *self._release(custody)]
-                return actions
+                return actions + self._release_damaged(damaged + self._self_check.on_read(order))
+            case Discarded():
+                return self._custodies.removals.on_discarded(order)
+            case ReplicaMissing(root):
+                held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))
+                return [] if held is None else self._release_damaged([held.chunk])
+            case ReplicaFound():
+                actions = self._on_found(now, order)
+                return self._end_step(now, [*actions, Finished(call, bool(actions))])
             case _:
                 raise TypeError(f"{order!r} is not a replication command")
 
@@ -414,13 +436,41 @@ class Replicator:
     # Our own receipts, as a holder
 
     def _on_stored(self, now: Millis, transfer: Transfer) -> list[Action]:
-        deposit = transfer.deposit
         custody = transfer.custody(Millis(now - self._limits.seen_ms - 1))
-        self._renewals.sign(custody, transfer.j)
+        return self._custodies.removals.set_erased(transfer.deposit.chunk, None) + self._hold(now, custody, transfer.j)
+
+    def _hold(self, now: Millis, custody: Custody, j: int) -> list[Action]:
+        self._renewals.sign(custody, j)
         custody.update_ring(self._me)
         custody.placing_until = Millis(now + self._limits.repair_ms)
         self._custodies.add(custody, now)
         assert custody.signed is not None
         frame = frames.encode_receipts_notice((custody.signed,))
         sends: list[Action] = [Send(node, Channel.REPLICAS, frame) for node in custody.members()]
-        return [*self._custodies.save(custody), *sends, Noted(Stored(deposit.chunk, transfer.j, self._me))]
+        return [*self._custodies.save(custody), *sends, Noted(Stored(custody.deposit.chunk, j, self._me))]
+
+    def _release_damaged(self, chunks: Iterable[Digest]) -> list[Action]:
+        actions: list[Action] = []
+        for custody in [self._custodies[chunk] for chunk in dict.fromkeys(chunks) if chunk in self._custodies]:
+            actions += [Noted(ReplicaDamaged(custody.deposit.chunk, custody.mine)), *self._release(custody)]
+        return actions
+
+    def _on_found(self, now: Millis, order: ReplicaFound) -> list[Action]:
+        """Rebuild the record of a replica file, or delete the file if it is unwanted. In doubt, do nothing."""
+        custodies = self._custodies
+        try:
+            custody = read_deposit_file(order.deposit_file, self._network, self._verify, now)
+        except MalformedError:
+            return []
+        chunk, owner, roots = custody.deposit.chunk, custody.deposit.owner, custody.deposit.roots
+        is_busy = chunk in custodies.removals or custodies.rows.get(TABLE, ("in", chunk)) is not None
+        if is_busy or owner == self._me or order.root not in roots:
+            return []
+        if (known := custodies.peek(chunk)) is not None:  # we have accepted another replica of it since
+            return [Noted(Discard(chunk, order.root))] if known.deposit.roots == roots else []
+        if not order.is_intact or custodies.removals.is_erased(chunk, owner):
+            return custodies.removals.begin(chunk, order.root, [owner])
+        actions = self._hold(now, custody, roots.index(order.root))
+        if not self._seeds:  # the receipt could not be dated, so the first round renews it
+            actions = [action for action in actions if not isinstance(action, Send)]
+        return [*custodies.rows.put(TABLE, ("rebuilt", chunk), b""), *actions]

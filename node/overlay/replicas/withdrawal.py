@@ -6,19 +6,22 @@ A holder sends the same frame when it releases a replica. From the owner, it end
 notified when it next sends its receipt or requests a repair, and otherwise once a day. Withdrawn chunks are remembered
 permanently, because one copy returning from an old disk would start to spread again. A node of an earlier release
 ignores the frame and keeps its copy.
+
+A holder sends the frame only when its host has reported that the file is gone.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from consensus.encoding import Value, encode
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import read_receipt
-from node.overlay.machine import Action, Channel, Send
+from node.overlay.machine import Action, Channel, Noted, Send
+from node.overlay.replica_protocol.host_messages import Discard, Discarded
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt, encode_released, reply
 from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
-from node.overlay.rows import RowAccess, RowCursor
+from node.overlay.rows import RowAccess, RowCursor, walk
 
 REMINDED: Final = 1024
 """Chunks per round of reminders. The next round continues after them."""
@@ -98,3 +101,59 @@ class Withdrawals:
 
     def _notice(self, node: NodeId, chunk: Digest) -> Send:
         return Send(node, Channel.REPLICAS, encode_released(chunk))
+
+
+class Removals:
+    """One holder's deletions of replica files.
+
+    The row ("drop", chunk) has the root and the members to notify, owner first, until the file is gone. The row
+    ("erased", chunk) names the owner that asked for the deletion. It stays, as an old disk may bring the file back.
+    """
+
+    def __init__(self, rows: RowAccess) -> None:
+        self._rows = rows
+
+    def __contains__(self, chunk: Digest) -> bool:
+        return bool(self._pending(chunk))
+
+    def __iter__(self) -> Iterator[Discard]:
+        for key, row in walk(self._rows, TABLE, ("drop",)):
+            match key, read_fields(row):
+                case (_, bytes(chunk)), [1, bytes(root), *_]:
+                    yield Discard(Digest(chunk), Digest(root))
+                case _:
+                    pass
+
+    def begin(self, chunk: Digest, root: Digest, members: Iterable[NodeId]) -> list[Action]:
+        """Ask the host to delete a replica."""
+        return [*self._rows.put(TABLE, ("drop", chunk), encode([1, root, *members])), Noted(Discard(chunk, root))]
+
+    def on_discarded(self, order: Discarded) -> list[Action]:
+        """Notify the chunk's members that the replica is gone."""
+        fields = self._pending(order.chunk)
+        if fields[:1] != [order.root]:
+            return []
+        is_held = self._rows.get(HOLDINGS, ("held", order.root)) is not None  # an earlier release accepted it again
+        sends = [Send(NodeId(node), Channel.REPLICAS, encode_released(order.chunk)) for node in fields[1:]]
+        return [*self._rows.put(TABLE, ("drop", order.chunk), None), *([] if is_held else sends)]
+
+    def on_reminder(self, peer: NodeId, chunk: Digest) -> list[Action]:
+        """Handle a deletion request for a chunk without a record. The owner may have missed our confirmation."""
+        if fields := self._pending(chunk):
+            return self.set_erased(chunk, peer) if fields[1:2] == [peer] else []
+        if self.is_erased(chunk, peer) and self._rows.get(TABLE, ("in", chunk)) is None:
+            return [Send(peer, Channel.REPLICAS, encode_released(chunk))]
+        return []
+
+    def is_erased(self, chunk: Digest, owner: NodeId) -> bool:
+        """Return whether this owner has asked us to delete the chunk."""
+        return self._rows.get(TABLE, ("erased", chunk)) == owner
+
+    def set_erased(self, chunk: Digest, owner: NodeId | None) -> list[Action]:
+        """Record an owner's deletion of a chunk, or with None that the chunk is stored again."""
+        if self._rows.get(TABLE, ("erased", chunk)) == owner:
+            return []
+        return [*self._rows.put(TABLE, ("erased", chunk), owner)]
+
+    def _pending(self, chunk: Digest) -> list[bytes]:
+        return [field for field in read_fields(self._rows.get(TABLE, ("drop", chunk))) if isinstance(field, bytes)]

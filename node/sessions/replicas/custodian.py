@@ -1,6 +1,6 @@
 """The I/O of the replication state machine: fetching, serving, proving and discarding replicas.
 
-    state machine ── Fetch, Serve, ReadSegments, Discard ──→ custodian ── Fetched, SegmentsRead ──→ state machine
+    state machine ── Fetch, Serve, ReadSegments, Discard ──→ custodian ── results ──→ state machine
 
 A replica is served to a peer that the state machine has authorised (`Serve`, until it expires), and at any time to the
 chunk's owner, who may have lost everything else. An index page is served to any node that knows its root, as the
@@ -19,7 +19,16 @@ from consensus.replicas.deposits import Segment
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, PeerStream, Swarm
 from node.net.transfer import PROTOCOL, STREAMS_A_PEER, Readable, Replica, fetch, serve
-from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched, ReadSegments, SegmentsRead, Serve
+from node.overlay.replica_protocol.host_messages import (
+    Discard,
+    Discarded,
+    Fetch,
+    Fetched,
+    ReadSegments,
+    SegmentsRead,
+    Serve,
+    Stored,
+)
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas import survey
@@ -61,11 +70,13 @@ class Custodian:
         self._encoded = encoded
         self._grants: dict[tuple[NodeId, Digest], Serve] = {}
         self._nursery: trio.Nursery | None = None
+        self._writing = trio.CapacityLimiter(1)
         self._reading = trio.CapacityLimiter(2)
         host.on_fact(Fetch, self._fetch)
         host.on_fact(Serve, self._grant)
         host.on_fact(ReadSegments, lambda order: self._start(self._read, order))
-        host.on_fact(Discard, lambda order: self._start(self._discard, order))
+        host.on_fact(Discard, lambda order: self._start(self.discard, order))
+        host.on_fact(Stored, lambda event: self._start(self._describe, event))
         swarm.serve_streams(PROTOCOL, self._serve, STREAMS_A_PEER)
         swarm.serve_streams(survey.PROTOCOL, partial(survey.serve_holdings, inventory), 1)
 
@@ -83,12 +94,12 @@ class Custodian:
         """Discard partial downloads that are not expected any more, and return their number."""
         known = self._inventory.roots()
         names = await trio.to_thread.run_sync(self._files.unfinished)
-        given_up = [name for name in names if name not in known and not self._files.has(name)]
+        given_up = [name for name in names if name not in known]
         for name in given_up:
-            await trio.to_thread.run_sync(self._files.discard, name)
+            await self._discard_download(name)
         return len(given_up)
 
-    def _start(self, work: Callable[[Any], Awaitable[None]], order: object) -> None:
+    def _start(self, work: Callable[[Any], Awaitable[object]], order: object) -> None:
         if self._nursery is not None:
             self._nursery.start_soon(work, order)
 
@@ -106,7 +117,7 @@ class Custodian:
             try:
                 have = await trio.to_thread.run_sync(self._files.partial_size, order.root)
                 if have > order.size:
-                    await self._discard(Discard(order.chunk, order.root))
+                    await self._discard_download(order.root)
                     have = 0
 
                 async def put(at: int, data: bytes) -> None:
@@ -118,11 +129,20 @@ class Custodian:
                 fetched = await trio.to_thread.run_sync(self._files.finish, order.root)
             except NoSpaceError:
                 # the partial file would use space that others need
-                await self._discard(Discard(order.chunk, order.root))
+                await self._discard_download(order.root)
             except (PeerRejectedError, OSError):
-                pass  # the fetch failed, so the next candidate is tried
+                pass  # the next candidate is tried, and `files` has noted a fault of the disk
         root, size = fetched if fetched is not None else (None, 0)
         self._host.submit(Fetched(order.ref, root, size))
+
+    async def _discard_download(self, root: Digest) -> None:
+        with suppress(OSError):  # the comparison of files and records tries again
+            await trio.to_thread.run_sync(self._files.discard_remains, root, limiter=self._writing)
+
+    async def _describe(self, event: Stored) -> None:
+        if (deposit_file := self._inventory.deposit_file(event.chunk)) is not None:
+            with suppress(OSError):  # the comparison of files and records tries again
+                await trio.to_thread.run_sync(self._files.write_deposit, *deposit_file, limiter=self._writing)
 
     # Serving
 
@@ -168,16 +188,32 @@ class Custodian:
         def look() -> tuple[tuple[Segment, ...] | None, ...]:
             return tuple(self._files.segments(want.root, want.indexes) for want in order.wants)
 
+        def look_closely() -> tuple[tuple[Segment, ...] | None, ...] | None:
+            failed = {want.root for want, segments in zip(order.wants, look(), strict=True) if segments is None}
+            try:
+                damaged = {root for root in failed if not self._files.is_paused and not self._files.verify(root)}
+            except OSError:
+                return None
+            results = look()
+            failed = {want.root for want, segments in zip(order.wants, results, strict=True) if segments is None}
+            return None if failed - damaged else results
+
         stored = await trio.to_thread.run_sync(look, limiter=self._reading)
-        if None in stored:  # the state machine deletes a replica that is reported as damaged, so retry a failed read
+        if None in stored:  # the state machine deletes a replica that is reported as damaged, so that needs proof
             await trio.sleep(REREAD_S)
-            if not await trio.to_thread.run_sync(self._files.is_reachable):
+            if (proved := await trio.to_thread.run_sync(look_closely, limiter=self._reading)) is None:
                 return
-            stored = await trio.to_thread.run_sync(look, limiter=self._reading)
+            stored = proved
         self._host.submit(SegmentsRead(order.ref, stored))
 
-    async def _discard(self, order: Discard) -> None:
-        if self._inventory.get_evidence(order.root) is not None:
-            return  # a failed transfer had the root of a replica that we have signed for
-        with suppress(OSError):  # a failing or read-only disk keeps the unneeded file
-            await trio.to_thread.run_sync(self._files.discard, order.root)
+    async def discard(self, order: Discard) -> bool:
+        """Delete a replica and tell the state machine. Return False if the deletion has to be tried again."""
+        async with self._writing:
+            # A failed transfer may have had the root of a replica that we have signed for.
+            if self._inventory.get_evidence(order.root) is None:
+                try:
+                    await trio.to_thread.run_sync(self._files.discard, order.root)
+                except OSError:
+                    return False
+        self._host.submit(Discarded(*order))
+        return True

@@ -81,6 +81,10 @@ class StorageAdvertiser:
             with trio.move_on_after(POLL_S):
                 await self._stirred.wait()
 
+    def wake(self) -> None:
+        """Look at the disk again now."""
+        self._stirred.set()
+
     def _advertise(self, room: int) -> None:
         flags = [
             flag for flag, is_set in ((LEAVING, self.is_leaving), (ADMITTED_ONLY, self.is_admitted_only)) if is_set
@@ -92,7 +96,7 @@ class StorageAdvertiser:
         self._announced_bytes = room
         if self.is_leaving:
             self._log.info("node.leaving", left=room, mend="`lucid-node leave` shows when the node can be switched off")
-        elif room < self._capacity:
+        elif room < self._capacity and not self._files.is_paused:
             self._log.warning("disk.promised", offered=room, promised=self._capacity, mend="free some space")
 
     async def leave(self, *, for_good: bool) -> None:
@@ -110,7 +114,7 @@ class StorageAdvertiser:
         count, size = self._inventory.held()
         arriving = self._inventory.moves().arriving
         last, scarce = self._inventory.count_scarce()
-        done = self.is_leaving and not count + arriving
+        done = self.is_leaving and not count + arriving and not any(self._inventory.removals())
         if done and self._announced_bytes:  # otherwise the others would count this node's space for another week
             self._advertise(0)
         epoch = self._calendar.epoch(self._host.clock.now())

@@ -3,6 +3,7 @@
 A person with a shell can already run any program as the node's user. A person with only the web UI must not gain that.
 """
 
+import os
 import stat
 from collections.abc import Mapping
 from pathlib import Path
@@ -87,7 +88,7 @@ def prepare_edit(home: Home, changes: Mapping[str, object], version: str) -> Set
     for key, value in changes.items():
         if (refusal := _refusal(home, key, value)) is not None:
             raise FieldError(f"{SETTINGS[key].path} {refusal}", untranslated(f"this {refusal}", (key, "to")))
-        if key in {"alerts_file", "backup_to", "store_chunks_to"} and _is_inside(home, str(value)):
+        if key in {"alerts_file", "backup_to", "store_chunks_to", "replicas_at"} and _is_inside(home, str(value)):
             message = f"{SETTINGS[key].path} is inside the data directory: choose another location"
             error = UsageError(message, ErrorId.INSIDE_DATA_DIRECTORY)
             raise FieldError(message, refusal_of(error, (key, "to"))) from error
@@ -105,6 +106,8 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return f"must end in {' or '.join(_ALERT_SUFFIXES)}, so that alerts cannot damage another kind of file"
         case "tron_nodes" if ",key-file=" in value:
             return "cannot name a key-file here, because that file is sent to the node: use key=KEY or edit config.toml"
+        case "replicas_at" if value and not os.path.isdir(value):
+            return "must be an existing directory: mount its disk and create it first"
         case "wallet_pkcs11" if value:
             return _library_refusal(Path(value))
         case "transport" if (terms := joined_network(home)) is not None:

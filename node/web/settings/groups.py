@@ -29,7 +29,7 @@ _COMMON: Final = {
     "contributing": SettingGroup(
         _("Storing for other members"),
         GENERAL,
-        ("replicas_gb", "traffic_gb_per_month", "admitted_only"),
+        ("replicas_gb", "replicas_at", "traffic_gb_per_month", "admitted_only"),
         needs_network=True,
     ),
     "snapshots": SettingGroup(
@@ -72,6 +72,7 @@ LABELS: Final[Mapping[str, str]] = {
     "timestamp_roots": _("File with trusted certificates"),
     "quota_gb": _("Disk space for your recordings, in GB"),
     "replicas_gb": _("Disk space for other members, in GB"),
+    "replicas_at": _("Folder for other members' data"),
     "admitted_only": _("Give your recordings only to admitted members"),
     "retention": _("Delete recordings automatically after"),
     "store_at": _("MongoDB cluster for the records"),
@@ -130,6 +131,7 @@ HINTS: Final[Mapping[str, str]] = {
     "timestamps": _("They prove when a recording was made. The requests leave Tor through an exit."),
     "quota_gb": _("0 means no limit."),
     "replicas_gb": _("0 offers none."),
+    "replicas_at": _("An existing folder, such as /mnt/usb/lucid. The data is moved there. Empty: the data directory."),
     "admitted_only": _("Existing copies are moved to them."),
     "retention": _(
         "For example 90 days or 7 years. Deleting is permanent, and spares sessions on legal hold. Empty means never."

@@ -35,7 +35,7 @@ UNREPORTED = {
     "config.toml:truncated torrc:emptied,truncated": "valid text, which the owner may have shortened",
     "names/N:truncated payrolls/N.problem:emptied,truncated portal/*:emptied,truncated": "free text",
     "journals/N/*:removed,truncated": "a crash leaves the same, and `recover` signs the session as interrupted",
-    _removed("search/* history traffic since node-id contacts* alerts/watched moved/[dip]*"): (
+    _removed("search/* history traffic since node-id contacts* alerts/watched moved/[dip]* replicas.location"): (
         "written again when it is needed"
     ),
     _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.tpm torrc updates"): (

@@ -41,6 +41,7 @@ from node.runtime.entrypoint import explain
 from node.sessions.open_home import open_for_writing
 from node.sessions.storage import store_location
 from node.sessions.storage.offload import ChunkOffloader, _Position
+from node.sessions.storage.replica_disk import ReplicaLocation, save_location
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.transport_setup import onion_keys, onion_seed
@@ -148,6 +149,7 @@ def _record_sessions(used):
     trio.run(_move_chunks, home)
     position = _Position(last=f"0:{used.sessions['moved']}")
     home.tier_position.write_text(json.dumps(asdict(position)))  # the offloader stores it only for many sessions
+    save_location(home, ReplicaLocation(""))
     used.run("keys", "rotate")
     used.record("deleted", rng.randbytes(3000))
     issuer = certify("Test Root", None, CA)

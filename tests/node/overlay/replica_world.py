@@ -17,6 +17,7 @@ from consensus.signing import domain
 from node.overlay.machine import Action, Finished, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replica_protocol.host_messages import (
     Discard,
+    Discarded,
     Fetch,
     Fetched,
     Place,
@@ -210,8 +211,9 @@ class World:
                     data = site.disk.get(want.root)
                     replies.append(None if data is None else prove_segments(site.spoil(data), want.indexes))
                 self.later(5, lambda: self.step(site, "on_command", 0, SegmentsRead(ref, tuple(replies))))
-            case Discard(_, root):
+            case Discard(chunk, root):
                 site.disk.pop(root, None)
+                self.later(0, lambda: self.step(site, "on_command", 0, Discarded(chunk, root)))
             case _:
                 pass
 

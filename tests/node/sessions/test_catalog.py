@@ -253,7 +253,7 @@ async def test_failed_read_or_foreign_transfer_deletes_no_replica(tmp_path):
         inventory, custodian, file = holder.peer.replicate.inventory, holder.storage.custodian, made.chunks[0].file
         await until(lambda: inventory.replica(file) is not None)
         root = inventory.deposit(file).roots[inventory.replica(file)]
-        await custodian._discard(Discard(b"", root))
+        await custodian.discard(Discard(b"", root))
         assert holder.replicas.has(root)
         answers, segments, glitches = [], holder.replicas.segments, [None]
         holder.replicas.segments = lambda *args: glitches.pop() if glitches and args[1] == () else segments(*args)

@@ -1,0 +1,249 @@
+"""Where a node keeps other owners' replicas, how it recognises that disk, and whether the disk can be used.
+
+`store.replicas_at` says where the replicas should be, and HOME/replicas.location where they are. The directory has a
+marker that names the node, so a node that has lost its data directory still recognises it. The functions block.
+"""
+
+import errno
+import json
+import os
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from blake3 import blake3
+
+from consensus.ids import Digest, NodeId
+from node.exits import UnavailableError, UsageError, reason
+from node.files.failures import clear_failure, load_failures
+from node.files.state_file import OnDamage, StateFile
+from node.home.data_directory import Home
+from node.home.mounts import missing_mount, unmounted_message
+from node.home.ownership import as_owner
+from node.store.chunks.replicas import MARKER, ReplicaFiles, read_optional, replica_path
+from pipeline import durable
+
+DISK_FAILURE: Final = "replica-disk"
+MOVE_FAILURE: Final = "replica-move"
+"""The activities under which problems are reported (node/files/failures)."""
+GLITCHES: Final = 3
+GLITCH_WINDOW_S: Final = 3600
+"""A disk is failing if it has had GLITCHES errors in this time, even though none of them lasted."""
+CLAIM: Final = "`lucid-node store claim-replicas`"
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaLocation:
+    """The directories that hold replicas, written like `store.replicas_at`."""
+
+    current: str
+    other: str | None = None
+    """During a move, first its target and then its source."""
+
+
+def _parse(data: bytes) -> ReplicaLocation:
+    fields = json.loads(data)
+    location = ReplicaLocation(fields["current"], fields["other"])
+    if fields["check"] != _checksum(location):
+        raise ValueError("the checksum does not match")
+    return location
+
+
+def _checksum(location: ReplicaLocation) -> str:
+    return blake3(json.dumps([location.current, location.other]).encode()).hexdigest(4)
+
+
+REPLICA_LOCATION: Final = StateFile(
+    "replicas.location", _parse, OnDamage.REBUILD, "the replica directory is recognised by its marker alone"
+)
+
+
+def load_location(home: Home) -> ReplicaLocation:
+    """Return the stored location, or else the likely one. Raises the errors of `Home.config`."""
+    if (location := REPLICA_LOCATION.read(home.replica_location)) is not None:
+        return location
+    configured = home.config().replicas_at
+    with suppress(OSError):
+        if configured and not any(home.replicas.rglob("*.replica")):
+            return ReplicaLocation(configured)
+    return ReplicaLocation("")
+
+
+def save_location(home: Home, location: ReplicaLocation) -> None:
+    """Store the location durably. Raises OSError."""
+    durable.replace(home.replica_location, json.dumps({**asdict(location), "check": _checksum(location)}).encode())
+
+
+def directory_of(home: Home, setting: str) -> Path:
+    """Return the directory that a value of `store.replicas_at` stands for."""
+    return Path(setting) if setting else home.replicas
+
+
+def replica_directory(home: Home) -> Path:
+    """Return the directory that holds the replicas now."""
+    try:
+        return directory_of(home, load_location(home).current)
+    except (UnavailableError, UsageError):  # invalid settings, which have their own report
+        return home.replicas
+
+
+def replica_directories(home: Home) -> set[Path]:
+    """Return every directory in which the daemon may have to write replicas, including both ends of a move."""
+    location = load_location(home)
+    settings = (location.current, location.other, home.config().replicas_at)
+    return {directory_of(home, setting) for setting in settings if setting is not None}
+
+
+def _marker_of(node: bytes) -> bytes:
+    return f"{node.hex()} {blake3(node).hexdigest(4)}\n".encode()
+
+
+def _is_intact(marker: bytes) -> bool:
+    try:
+        return marker == _marker_of(bytes.fromhex(marker[:64].decode()))
+    except ValueError:
+        return False
+
+
+class ReplicaDisk:
+    """The replica disk of one node. It keeps `files` on the right directory, and paused while that is unusable."""
+
+    def __init__(self, home: Home, node: NodeId, files: ReplicaFiles) -> None:
+        self.home = home
+        self.files = files
+        self.marker = files.marker = _marker_of(node)
+        self._glitches = deque[float](maxlen=GLITCHES)
+
+    def check(self, expected: Sequence[Digest], now_s: float) -> str | None:
+        """Look at the disk, and return its problem. `expected` is a sample of the replicas that have records."""
+        with self.files.lock:
+            try:
+                self._recognise(expected)
+                problem = self._health_problem(now_s)
+            except (UnavailableError, UsageError) as error:
+                problem = str(error)
+            except OSError as error:
+                problem = self.describe(error)
+            self.files.is_usable = problem is None
+            return problem
+
+    def relocate(self, location: ReplicaLocation) -> None:
+        """Store a location and use it. Raises OSError."""
+        with self.files.lock:
+            save_location(self.home, location)
+            self._use(location)
+
+    def _use(self, location: ReplicaLocation) -> None:
+        self.files.folder = directory_of(self.home, location.current)
+        self.files.other_folder = None if location.other is None else directory_of(self.home, location.other)
+
+    def is_marked(self, folder: Path) -> bool:
+        """Return whether a directory has this node's marker. Raises OSError."""
+        return read_optional(folder / MARKER) == self.marker
+
+    def mark(self, folder: Path) -> None:
+        """Write this node's marker. Raises UnavailableError if the directory is unsuitable, and OSError."""
+        self._refuse_foreign(folder)
+        mount = missing_mount(folder)
+        if mount not in {None, missing_mount(self.home.path)} and not any(folder.glob("??/*.replica")):
+            raise UnavailableError(unmounted_message(folder, mount or folder))
+        is_default = folder.resolve() == self.home.replicas.resolve()
+        if not is_default and folder.resolve().is_relative_to(self.home.path.resolve()):
+            raise UnavailableError(f"{folder} is inside the data directory: change store.replicas_at")
+        if is_default and not os.path.lexists(self.home.replicas):
+            folder.mkdir(mode=0o700)
+        if not folder.is_dir():
+            raise UnavailableError(f"the replica directory {folder} does not exist: mount its disk, or create it")
+        durable.replace(folder / MARKER, self.marker)
+
+    def _refuse_foreign(self, folder: Path) -> None:
+        marker = read_optional(folder / MARKER)
+        if marker is not None and marker != self.marker and _is_intact(marker):
+            raise UnavailableError(
+                f"{folder} holds the replicas of another node: mount the right disk, change store.replicas_at, "
+                "or empty the directory if that node is gone"
+            )
+
+    def _recognise(self, expected: Sequence[Digest]) -> None:
+        stored = REPLICA_LOCATION.read(self.home.replica_location)
+        self._use(location := stored or load_location(self.home))
+        folder = self.files.folder
+        if not self.is_marked(folder):
+            self._refuse_foreign(folder)
+            if not self._may_adopt(folder, expected, is_first=stored is None):
+                raise UnavailableError(
+                    f"the replica disk is missing from {folder}, so storing for other members is paused: "
+                    f"plug it in and mount it, or run {CLAIM} if it is lost"
+                )
+            self.mark(folder)
+        if stored is None:
+            with suppress(OSError):  # the data directory's disk has its own checks, and the next check tries again
+                save_location(self.home, location)
+
+    def _may_adopt(self, folder: Path, expected: Sequence[Digest], *, is_first: bool) -> bool:
+        """Return whether a directory without a valid marker is the replica directory, and not its mount point."""
+        present = sum(replica_path(folder, name).exists() for name in expected)
+        if is_first:  # a restored data directory has records, but no directory that could be a mount point
+            return present > 0 or not expected or not os.path.lexists(folder)
+        # An earlier release may have downloaded some of the replicas onto the mount point.
+        return 2 * present > len(expected) or (not expected and (folder / MARKER).exists())
+
+    def _health_problem(self, now_s: float) -> str | None:
+        files = self.files
+        if not os.access(files.folder, os.W_OK):
+            code = errno.EROFS if os.statvfs(files.folder).f_flag & os.ST_RDONLY else errno.EACCES
+            raise OSError(code, os.strerror(code))
+        if (fault := files.fault) is not None:
+            name, cause = fault
+            files.fault = None
+            with suppress(OSError):  # an error of the disk sets the fault again
+                files.probe(name)
+            if files.is_usable and cause.errno == errno.EIO and not files.is_paused:
+                self._glitches.append(now_s)
+        if len(self._glitches) == GLITCHES and now_s - self._glitches[0] < GLITCH_WINDOW_S:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return self.describe_fault()
+
+    def describe_fault(self) -> str | None:
+        """Describe the disk's last error, unless a check has found that it has ended."""
+        if (fault := self.files.fault) is None:
+            return None
+        name, error = fault
+        if error.errno == errno.EROFS:
+            return self.describe(error)
+        return f"{self.describe(error)}. The error concerns {replica_path(self.files.folder, name, '*')}"
+
+    def describe(self, error: OSError) -> str:
+        """Describe an error of the replica disk, with its remedy."""
+        match error.errno:
+            case errno.EROFS:
+                state = "is read-only"
+                remedy = "check `dmesg` and mount it writable. For a service, run `lucid-node service install` again"
+            case errno.EACCES | errno.EPERM:
+                state, remedy = "denies access", "give the directory and its files to the node's user"
+            case errno.ENOSPC | errno.EDQUOT:
+                state, remedy = "has no space for its marker", "free some space"
+            case _:
+                state = f"is failing ({error.strerror or reason(error)})"
+                remedy = "check its cable and `dmesg`, or move the replicas to another disk with store.replicas_at"
+        return f"the replica disk at {self.files.folder} {state}, so storing for other members is paused: {remedy}"
+
+
+def claim_replica_directory(home: Home, node: NodeId) -> Path:
+    """Use the configured directory as it is, and give up the replicas elsewhere. Raises CommandError, OSError."""
+    configured = home.config().replicas_at
+    folder = directory_of(home, configured)
+    disk = ReplicaDisk(home, node, ReplicaFiles(folder))
+    if MOVE_FAILURE not in load_failures(home.path):
+        for source in replica_directories(home) - {folder}:
+            if os.path.exists(source / MARKER):
+                raise UsageError(f"the replicas in {source} are not lost: let the running node move them")
+    with as_owner(home.path):
+        disk.mark(folder)
+        disk.relocate(ReplicaLocation(configured))
+    for activity in (DISK_FAILURE, MOVE_FAILURE):
+        clear_failure(home.path, activity)
+    return folder
