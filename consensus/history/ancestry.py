@@ -20,18 +20,6 @@ CACHED_BLOCKS_MAX: Final = 1_024
 """The number of recent blocks whose height is cached in memory."""
 
 
-def expanding(stored: RowReader) -> RowReader:
-    """Return a reader that expands compressed blocks, and treats one that cannot be expanded as missing."""
-
-    def read(table: str, key: bytes) -> bytes | None:
-        row = stored(table, key)
-        with suppress(MalformedError):
-            return expand(row) if row and table == "blocks" else row
-        return None
-
-    return read
-
-
 def key_of(height: int) -> bytes:
     """Return the database key under which the ID of the block at a height is stored."""
     return height.to_bytes(8, "big")

@@ -36,10 +36,11 @@ from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposer
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError
 from consensus.history import catchup
-from consensus.history.ancestry import RowReader, expanding
+from consensus.history.ancestry import RowReader
 from consensus.history.final_chain import FinalChain
 from consensus.history.paged_tree import PagedTree, is_stalled
 from consensus.history.pages import BlockPage, Pages, read_votes, votes_row
+from consensus.history.stored_blocks import StoredBlocks
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.intake import validate_record
 from consensus.machine.orphans import EarlyBlocks, Orphans, insert_bounded
@@ -90,7 +91,8 @@ class ConsensusParticipant:
         self.signatory: Signatory | None = None
         self.pool_signer: PoolSigner | None = None
         self._rows = rows
-        self._stored = expanding(stored or (lambda table, name: rows.get((table, (name,)))))
+        self.stored_blocks = StoredBlocks(stored or (lambda table, name: rows.get((table, (name,)))), self.spec.network)
+        self._stored = self.stored_blocks.read
         self.finalised = FinalChain(self.spec, genesis, self._stored)
         self.tree = PagedTree(self.finalised.root, self.final, Pages(rules, self._stored))
         self.pools = RecordPools()
@@ -533,9 +535,11 @@ class ConsensusParticipant:
                 out.append(Spread(Topic.BLOCKS, data))
         return out
 
-    def on_payload_executed(self, now: Millis, call: int, *, valid: bool) -> list[ConsensusAction]:
+    def on_payload_executed(self, now: Millis, call: int, *, valid: bool | None) -> list[ConsensusAction]:
         """Handle the execution result: add the block if its payload is valid, and process records waiting for it."""
         block, data, state, is_late = self._executing.pop(call)
+        if valid is None:
+            return []  # a local fault: the block is judged when it arrives again
         if block.header.parent not in self.tree:
             return []  # a checkpoint finalised in the meantime conflicts with it
         if not valid:

@@ -21,8 +21,10 @@ from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.outbox_rows import CLOSE
+from node.exits import UnavailableError
 from node.runtime.worker_frames import VerbFault
 from node.runtime.worker_rpc import WorkerClient
+from node.store.damage import report_damage
 
 FULL_S: Final = 5.0
 """The retry interval when the disk is full."""
@@ -30,6 +32,10 @@ FULL_S: Final = 5.0
 
 class PayloadRefusedError(LucidError):
     """The worker rejected a payload. The message names the rule it breaks."""
+
+
+class WorkerCrashedError(UnavailableError):
+    """The worker kept dying during a request, for example for lack of memory. The request may be valid."""
 
 
 class ChainAccount(NamedTuple):
@@ -78,21 +84,25 @@ class SessionCall(NamedTuple):
 
 
 class Executor(WorkerClient):
-    """Runs one execution worker at a time on the chain database in `folder`."""
+    """Runs one execution worker at a time on the chain database in `folder`.
+
+    If that is damaged, `run` raises DatabaseDamagedError, and the open requests get no response.
+    """
 
     def __init__(self, folder: Path, spec: ChainSpec) -> None:
         words = [folder, spec.chain_id, spec.began_s, spec.slot_s, spec.contracts]
-        hint = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
+        hint = f"see the log, and check the owner and the disk of {folder}"
         super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", hint)
         self.spec = spec
+        self._folder = folder
         self.on_full: Callable[[str], None] | None = None
         """Called when the disk is full."""
 
     async def ask(self, verb: str, *arguments: Any) -> Any:
         """Send a request and return the result, resending it if the worker dies.
 
-        Raises PayloadRefusedError, KeyError, or OSError for a disk error. If `on_full` is set, disk errors are retried
-        instead until the write succeeds.
+        Raises PayloadRefusedError, WorkerCrashedError, KeyError, or OSError for a disk error. If `on_full` is set, disk
+        errors are retried instead until the write succeeds.
         """
         was_reported = False
         while True:
@@ -106,6 +116,11 @@ class Executor(WorkerClient):
                     was_reported = True
             await trio.sleep(FULL_S)
 
+    def _handle_response(self, answer: list[Any]) -> None:
+        if answer[1] == VerbFault.DAMAGED:
+            raise report_damage(self._folder, answer[2])
+        super()._handle_response(answer)
+
     async def _request_once(self, verb: str, *arguments: Any) -> Any:
         fault, result = await self.put(verb, *arguments)
         match fault:
@@ -113,6 +128,8 @@ class Executor(WorkerClient):
                 return result
             case VerbFault.INVALID:
                 raise PayloadRefusedError(result)
+            case VerbFault.CRASHED:
+                raise WorkerCrashedError(result)
             case VerbFault.UNKNOWN:
                 raise KeyError(result)
             case _:

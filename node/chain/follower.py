@@ -22,7 +22,7 @@ from node.chain import oracle_updates
 from node.chain.contract_calls import Order, mint
 from node.chain.execution.genesis import BASE_FEE
 from node.chain.execution.transactions import Transaction, read, sign
-from node.chain.executor import Executor, PayloadRefusedError, TransactionAt
+from node.chain.executor import Executor, PayloadRefusedError, TransactionAt, WorkerCrashedError
 from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.exits import UnavailableError
 from node.log import EventLog
@@ -145,6 +145,11 @@ class Chain:
             remedy = "restart the node to fetch the missing blocks from its peers"
             self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=remedy)
             return
+        except WorkerCrashedError as error:
+            remedy = "check the free memory; the node fetches the block again if others build on it"
+            self._log.error("payload.unchecked", slot=header.slot, reason=str(error), mend=remedy)
+            self._host.submit(PayloadJudged(asked.call, None))
+            return
         except PayloadRefusedError as error:
             self._log.warning("payload.refused", slot=header.slot, proposer=header.entity, reason=str(error))
             self._host.submit(PayloadJudged(asked.call, False))
@@ -163,7 +168,7 @@ class Chain:
         waiting = self.mempool.best(BASE_FEE, [account] if signed else [])
         try:
             name, payload = await self.executor.build(terms, [*signed, *waiting])
-        except PayloadRefusedError as error:
+        except (PayloadRefusedError, WorkerCrashedError) as error:
             self._log.error(
                 "payload.unbuilt", slot=terms.slot, reason=str(error), mend="the pending transactions have been dropped"
             )

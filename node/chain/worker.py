@@ -6,22 +6,25 @@ and the kernel kills it if its parent dies. Every write is durable before its re
 Source: docs/internals/architecture.md.
 """
 
+import os
 import signal
 import socket
 import sys
+from functools import partial
 from pathlib import Path
 from select import select
-from typing import Any
+from typing import Any, NoReturn
 
 from node.runtime.startup import permanent_imports
 
 with permanent_imports():
     from node.chain.engine import Engine
-    from node.chain.execution.evm import Evm, InvalidPayloadError
+    from node.chain.execution.evm import MISSING_STATE, Evm, InvalidPayloadError
     from node.chain.execution.genesis import ChainSpec, ContractSet
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
+    from node.store.damage import CRASHED, DatabaseDamagedError, listening_for_damage, recording_crashes, take_crash
     from pipeline.programs import enter
 
 
@@ -32,6 +35,9 @@ def answer(engine: Engine, question: list[Any]) -> list[Any]:
         return [number, VerbFault.NONE, engine.verbs[verb](*arguments)]
     except InvalidPayloadError as error:
         return [number, VerbFault.INVALID, str(error)]
+    except MISSING_STATE:
+        fault = VerbFault.DAMAGED if engine.needs_kept_state(verb, arguments) else VerbFault.UNKNOWN
+        return [number, fault, "part of the account state is missing"]
     except KeyError as error:
         return [number, VerbFault.UNKNOWN, str(error)]
     except OSError as error:
@@ -59,11 +65,26 @@ def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     return bytes(data) if len(data) == size else b""
 
 
+def _stop_at_damage(connection: socket.socket, error: DatabaseDamagedError) -> NoReturn:
+    """Tell the daemon and exit, so that no handler can turn the error into a verdict on a block."""
+    connection.sendall(frame([READY, VerbFault.DAMAGED, error.cause]))
+    os._exit(0)
+
+
 def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contracts: str) -> None:
     """Serve requests on the socket with descriptor `fd`."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the daemon handles Ctrl-C
     spec = ChainSpec(int(chain_id), int(began_s), (), int(slot_s), ContractSet(contracts))
-    with socket.socket(fileno=int(fd)) as connection, open_rows(Path(folder)) as rows:
+    connection = socket.socket(fileno=int(fd))
+    path = Path(folder)
+    if take_crash(path):
+        _stop_at_damage(connection, DatabaseDamagedError(path, CRASHED))
+    with (
+        connection,
+        listening_for_damage(partial(_stop_at_damage, connection)),
+        recording_crashes(path),
+        open_rows(path) as rows,
+    ):
         evm = Evm(rows, spec)
         pruning = ChainPruner(evm, rows)
         engine = Engine(evm, spec)

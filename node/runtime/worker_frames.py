@@ -30,6 +30,10 @@ class VerbFault(IntEnum):
     """A write to the disk failed."""
     UNAVAILABLE = 4
     """The servers that the worker queried do not respond, or contradict each other."""
+    CRASHED = 5
+    """Several workers in a row died during the request. That says nothing about its validity."""
+    DAMAGED = 6
+    """The worker's database is damaged."""
 
 
 def frame(value: Sequence[Any]) -> bytes:

@@ -75,7 +75,7 @@ class WorkerClient:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep a worker running until cancelled. Raise UnavailableError if no worker starts successfully.
 
-        A call that repeatedly crashes the worker fails with `VerbFault.INVALID`.
+        A call that repeatedly crashes the worker fails with `VerbFault.CRASHED`.
         """
         task_status.started()
         lives = 0
@@ -91,7 +91,7 @@ class WorkerClient:
                     f"the process that {self._purpose} exited {LIVES_MAX} times while handling this request (status "
                     f"{status})"
                 )
-                self._handle_response([number, VerbFault.INVALID, reason])
+                self._handle_response([number, VerbFault.CRASHED, reason])
             if lives >= LIVES_MAX:
                 raise UnavailableError(
                     f"the process that {self._purpose} exited {lives} times before it was ready (status {status}): "

@@ -17,9 +17,11 @@ from typing import Final, TypedDict, Unpack, cast
 import lmdb
 
 from consensus.blocks.compression import MARK, compress, expand
-from consensus.encoding import decode, encode
+from consensus.encoding import MalformedError, decode, encode
+from consensus.ids import keccak256
 from node.store.compaction import has_space, install_successor, successor_of
-from node.store.integrity import DATA
+from node.store.damage import CORRUPTION, report_damage
+from node.store.integrity import DATA, is_truncated
 from node.store.residency import Residency
 
 MAP_BYTES: Final = 64 << 30
@@ -45,7 +47,10 @@ def bundle(name: bytes, rows: dict[bytes, bytes]) -> dict[bytes, bytes]:
 
 
 def _unbundle(row: bytes) -> list[bytes | None]:
-    return cast("list[bytes | None]", decode(expand(row)))
+    parts = decode(expand(row))
+    if not isinstance(parts, list) or [isinstance(part, bytes | None) for part in parts] != [True] * len(BUNDLED):
+        raise MalformedError("a compressed block has the wrong parts")
+    return cast("list[bytes | None]", parts)
 
 
 class _Options(TypedDict, total=False):
@@ -79,7 +84,20 @@ class LmdbRows:
             os.close(self._lock)
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, or None."""
+        """Return the value of a key, or None. A key of 32 bytes is its value's hash. Raises DatabaseDamagedError."""
+        try:
+            value = self._read(key)
+        except (*CORRUPTION, MalformedError) as error:
+            raise self.damaged(str(error)) from error
+        if value is not None and len(key) == _HASH_BYTES and keccak256(value) != key:
+            raise self.damaged("a row does not match its hash")
+        return value
+
+    def damaged(self, cause: str) -> OSError:
+        """Report that the rows are damaged, and return the error to raise."""
+        return report_damage(self._path, cause)
+
+    def _read(self, key: bytes) -> bytes | None:
         self._residency.touched(1)
         with self._env.begin() as txn:
             value = txn.get(key)
@@ -169,6 +187,8 @@ def _write(env: lmdb.Environment, rows: Iterable[tuple[bytes, bytes | None]], op
                     txn.delete(key)
                 else:
                     txn.put(key, value)
+    except CORRUPTION as error:
+        raise report_damage(Path(env.path()), str(error)) from error
     except lmdb.Error as error:
         raise OSError(str(error)) from error
 
@@ -201,8 +221,13 @@ def _environment(path: Path, options: _Options) -> "lmdb.Environment":
     try:
         env = lmdb.open(os.fsencode(path), readahead=False, **options)
         _map_ahead(env, options["map_size"])
+    except CORRUPTION as error:
+        raise report_damage(path, str(error)) from error
     except lmdb.Error as error:
         raise OSError(str(error)) from error
+    if not options.get("readonly") and is_truncated(env, path):
+        env.close()
+        raise report_damage(path, "its file is truncated")
     return env
 
 

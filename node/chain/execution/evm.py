@@ -31,14 +31,17 @@ from eth.vm.forks.prague.state import PragueTransactionExecutor
 from eth.vm.forks.shanghai.constants import MAX_INITCODE_SIZE
 from eth.vm.forks.shanghai.logic import Create2EIP3860, CreateEIP3860
 from eth.vm.forks.shanghai.withdrawals import Withdrawal
+from eth.vm.interrupt import EVMMissingData
 from eth_keys.exceptions import BadSignature
 from eth_utils.exceptions import ValidationError
 from rlp.exceptions import RLPException
+from trie.exceptions import MissingTrieNode
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution import index
+from node.chain.execution.checked_rows import CheckedRows
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainSpec, GenesisAccount, allocation
 from node.chain.execution.index import EmittedLog, TransactionLocation, TransactionReceipt
 from node.chain.execution.receipts import on_branch
@@ -51,6 +54,8 @@ TYPES: Final = frozenset({0, 1, 2})
 ZEROS: Final = bytes(32)
 _DECODE_ERRORS: Final = (RLPException, MalformedError, ValueError, TypeError, KeyError, IndexError)
 """The exceptions raised when decoding invalid bytes."""
+MISSING_STATE: Final = (EVMMissingData, MissingTrieNode)
+"""The exceptions for account state that this node lacks. They say nothing about a block or a transaction."""
 
 
 class InvalidPayloadError(LucidError):
@@ -108,7 +113,7 @@ class Evm:
     """The EVM with all stored blocks, including forks. Payloads may be added in any order if parents come first."""
 
     def __init__(self, rows: ChainRows, spec: ChainSpec) -> None:
-        self._rows = rows
+        self._rows = CheckedRows(rows)
         self._context = ChainContext(spec.chain_id)
         self.genesis = self._begin(spec)
         self._built: dict[bytes, tuple[Executed, UncommittedRows]] = {}
@@ -169,6 +174,8 @@ class Evm:
                 self._check(transaction)
                 self._check_possible(transaction)
                 receipt, _ = vm.apply_transaction(header, transaction)
+            except MISSING_STATE:
+                raise
             except (
                 InvalidPayloadError,
                 ValidationError,
@@ -377,6 +384,8 @@ class Evm:
         vm = self._vm(layer, parent, attributes)
         try:
             made = vm.import_block(block).block
+        except MISSING_STATE:
+            raise
         except (ValidationError, PyEVMError) as error:
             raise InvalidPayloadError(f"the payload cannot be executed: {error}") from error
         for field in ("state_root", "transaction_root", "receipt_root", "bloom", "gas_used", "base_fee_per_gas"):

@@ -19,6 +19,9 @@ class ChainRows(Protocol):
     def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
         """Write the rows atomically. A value of None deletes its key."""
 
+    def damaged(self, cause: str) -> OSError:
+        """Report that the rows are damaged, and return the error to raise."""
+
 
 class MemoryRows:
     """An in-memory `ChainRows`."""
@@ -37,6 +40,10 @@ class MemoryRows:
                 self.rows.pop(key, None)
             else:
                 self.rows[key] = value
+
+    def damaged(self, cause: str) -> OSError:
+        """Return the error for damaged rows."""
+        return OSError(cause)
 
 
 class UncommittedRows(BaseDB):

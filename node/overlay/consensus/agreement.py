@@ -73,7 +73,8 @@ class PayloadJudged(NamedTuple):
     """Notice from the host: whether a payload that the consensus asked to execute was valid and has been stored."""
 
     call: int
-    valid: bool
+    valid: bool | None
+    """None if a local fault prevented the check."""
 
 
 class PayloadBuilt(NamedTuple):
@@ -132,6 +133,10 @@ class Agreement:
         self._up: dict[NodeId, None] = {}
         self._begin_later: set[NodeId] = set()
         """Connected peers that have pruned the blocks this node needs."""
+        self._refetching: dict[int, NodeId] = {}
+        """The open request for a damaged block, if any."""
+        self._refetch_slot = 0
+        self._refetches = 0
 
     def start(self, now: Millis) -> list[Out]:
         """Return the initial actions. Call this once, before anything else."""
@@ -147,7 +152,32 @@ class Agreement:
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
         """Handle one of this component's timers."""
         rest: Any = key[1:]
-        return self._translate(now, self.participant.wake(now, rest))
+        return self._translate(now, self.participant.wake(now, rest)) + self._refetch(now)
+
+    def _refetch(self, now: Millis) -> list[Out]:
+        """Ask the peers in turn for a damaged block. After a request that did not help, wait for an epoch."""
+        participant = self.participant
+        slot = participant.slot_at(now)
+        if self._refetching or slot < self._refetch_slot or not self._up:
+            return []
+        if (question := participant.stored_blocks.request(participant.finalised.past)) is None:
+            return []
+        self._refetch_slot = slot + participant.params.hour_slots
+        self._refetches += 1
+        peer = sorted(self._up)[self._refetches // len(participant.stored_blocks.damaged) % len(self._up)]
+        exchange = self._next_exchange()
+        self._refetching[exchange] = peer
+        return [Send(peer, Channel.BLOCKS, question, exchange)]
+
+    def _on_refetched(self, now: Millis, peer: NodeId, frame: bytes) -> list[Out]:
+        self._refetching.clear()
+        try:
+            rows = [*self.participant.stored_blocks.replace(frame)]
+        except MalformedError as error:
+            return [Noted(Rejected(peer, str(error)))]
+        if rows:
+            self._refetch_slot = self.participant.slot_at(now) + 1
+        return self._translate(now, rows)
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Out]:
         """Handle a new connection. The peer may have blocks that we are missing."""
@@ -158,12 +188,15 @@ class Agreement:
         """Forget a disconnected peer and our open requests to it."""
         self._up.pop(peer, None)
         self._begin_later.discard(peer)
+        if peer in self._refetching.values():
+            self._refetching.clear()
         self._asked = {exchange: node for exchange, node in self._asked.items() if node != peer}
         return []
 
     def on_failed(self, exchange: int) -> list[Out]:
         """Forget a failed request."""
         self._asked.pop(exchange, None)
+        self._refetching.pop(exchange, None)
         return []
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
@@ -173,6 +206,8 @@ class Agreement:
                 return [Send(peer, Channel.BLOCKS, self.participant.serve_blocks(frame), exchange)]
             except MalformedError as error:
                 return [Noted(Rejected(peer, str(error)))]
+        if self._refetching.get(exchange) == peer:
+            return self._on_refetched(now, peer, frame)
         if self._asked.get(exchange) != peer:
             return [Noted(Rejected(peer, "unsolicited blocks"))]
         del self._asked[exchange]

@@ -18,7 +18,7 @@ from consensus.replicas.session_events import BUSY, IDLE
 from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, open_session
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import hash_of, sign
-from node.chain.executor import Executor, PayloadRefusedError
+from node.chain.executor import Executor, PayloadRefusedError, WorkerCrashedError
 from node.exits import UnavailableError
 from node.runtime import worker_rpc
 from node.secp256k1 import address_of
@@ -168,7 +168,7 @@ def test_request_that_keeps_crashing_worker_fails_and_next_succeeds(
         on_built = on.deaths
         async with trio.open_nursery() as nursery:
             nursery.start_soon(kill)
-            with pytest.raises(PayloadRefusedError, match="exited 3 times while handling this request"):
+            with pytest.raises(WorkerCrashedError, match="exited 3 times while handling this request"):
                 await on.validate(terms(first, 2), name, payload)
             nursery.cancel_scope.cancel()
         assert on.deaths - on_built >= worker_rpc.LIVES_MAX

@@ -18,7 +18,7 @@ from node.store.chainrows import open_rows
 
 pytestmark = pytest.mark.component
 
-KEYS = st.binary(min_size=1, max_size=40)
+KEYS = st.binary(min_size=1, max_size=40).filter(lambda key: len(key) != 32)  # those are hashes
 COMMITS = st.lists(st.dictionaries(KEYS, st.none() | st.binary(max_size=60), max_size=6), max_size=8)
 
 
