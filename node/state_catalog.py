@@ -19,6 +19,7 @@ from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
 from node.home.peer_names import PEER_NAME
 from node.jobs.directory import JOB, JOB_ERROR
+from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
 from node.net.traffic import TRAFFIC
 from node.network_spec.membership import FORMER_NETWORK, NETWORK, NEXT_NETWORK
@@ -95,6 +96,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     TIER_MARKER,
     TPM_PASSPHRASE,
     TRAFFIC,
+    TRUSTED_BLOCK,
     UNFINISHED_BATCH,
     UPDATE_PREFERENCES,
     VOTING_KEYS,

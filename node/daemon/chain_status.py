@@ -21,7 +21,7 @@ from node.health.calls import ChainStatus
 from node.health.own_problem import own_problem
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.network_spec.calls import CreditBreakdown, EpochCredit
+from node.network_spec.calls import CreditBreakdown, EpochCredit, OwnProblem
 from node.overlay.consensus.clocks import Clocks, ClockVerdict
 from node.sessions.calls import ChainStorage
 from pipeline.stores import free_bytes
@@ -35,6 +35,7 @@ def chain_status(
     now: Millis,
     clocks: Clocks | None = None,
     home: Home | None = None,
+    sync: OwnProblem | None = None,
 ) -> ChainStatus:
     """Return this node's view of the chain: slots, head, justified and final checkpoints, voters and next leader."""
     head = participant.head()
@@ -68,11 +69,13 @@ def chain_status(
         "clock_dissenters": {} if clocks is None else {node.hex(): ms for node, ms in clocks.dissenters.items()},
         "on_time": participant.is_on_time,
     }
-    _add_own_view(status, participant, home)
+    _add_own_view(status, participant, home, sync)
     return status
 
 
-def _add_own_view(status: ChainStatus, participant: ConsensusParticipant, home: Home | None) -> None:
+def _add_own_view(
+    status: ChainStatus, participant: ConsensusParticipant, home: Home | None, sync: OwnProblem | None
+) -> None:
     """Add what the chain cannot tell: the members' names, and why this node may be wrong about them."""
     finality = status["finality"]
     newest = participant.start_of(status["head_slot"])
@@ -84,7 +87,7 @@ def _add_own_view(status: ChainStatus, participant: ConsensusParticipant, home: 
         finality["names"] = {node: name for node, name in PeerNames(home.names).all().items() if node in shown}
     free = None if home is None else free_bytes(home.path)
     is_behind = participant.is_behind or participant.is_syncing
-    if problem := own_problem(status, free, behind_since=newest if is_behind else None):
+    if problem := own_problem(status, free, behind_since=newest if is_behind else None, sync=sync):
         finality["own_problem"] = problem
 
 

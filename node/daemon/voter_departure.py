@@ -29,7 +29,7 @@ def vote_handover(state: State, finality: FinalityStatus, node: NodeId, *, has_o
     verdict: _Verdict
     if not has_others:
         verdict = "free", ()
-    elif "own_problem" in finality and finality["own_problem"]["cause"] == "behind":
+    elif "own_problem" in finality and finality["own_problem"]["cause"] in {"behind", "stuck"}:
         verdict = "behind", ()
     elif node not in at.key_of:
         verdict = _judge_non_voter(state, finality, node), ()

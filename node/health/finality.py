@@ -168,7 +168,9 @@ def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Ite
     if finality is None:
         return
     if problem := finality.get("own_problem"):
-        if problem["cause"] != "clock":  # which has a finding of its own
+        if problem["cause"] == "stuck":
+            yield Finding("chain.stuck", problem["message"])
+        elif problem["cause"] != "clock":  # which has a finding of its own
             yield Finding("chain.behind", problem["message"])
         return
     if finality["unconfirmed"]:

@@ -7,7 +7,9 @@ from node.health.clock_status import describe_clock, is_clock_suspect
 from node.network_spec.calls import OwnProblem
 
 
-def own_problem(chain: ChainStatus, disk_free: int | None, *, behind_since: int | None) -> OwnProblem | None:
+def own_problem(
+    chain: ChainStatus, disk_free: int | None, *, behind_since: int | None, sync: OwnProblem | None = None
+) -> OwnProblem | None:
     """Return the first cause: a full disk or a wrong clock also leaves a node behind."""
     if disk_free is not None and disk_free < DISK_FULL_BYTES:
         return {
@@ -16,9 +18,9 @@ def own_problem(chain: ChainStatus, disk_free: int | None, *, behind_since: int 
         }
     if is_clock_suspect(chain):
         return {"cause": "clock", "message": describe_clock(chain)}
-    if behind_since is not None:
+    if sync is None and behind_since is not None:
         return {
             "cause": "behind",
             "message": f"this node is behind, and is catching up from {format_time(behind_since)}: keep it running",
         }
-    return None
+    return sync

@@ -150,6 +150,16 @@ class Home:
     """Directory of the signed requests to be paid at another address (node/payouts/address_requests/request_files)."""
     chain = _HomePath("chain")
     """Directory of the execution payloads and accounts of the network's chain."""
+    sync = _HomePath("sync")
+    """Directory of the checkpoints that this node serves and fetches (node/joining/sync)."""
+    trusted_block = _HomePath("sync/final")
+    """The final block with which a fetched checkpoint must share its history."""
+    offered_checkpoint = _HomePath("sync/offer")
+    """The checkpoint file that peers download."""
+    checkpoint_download = _HomePath("sync/download")
+    """Directory of a checkpoint that is being fetched."""
+    accepted_checkpoint = _HomePath("sync/accepted")
+    """A verified checkpoint file, which the daemon installs when it starts."""
     settings = _HomePath("config.toml")
     """The settings file."""
     rejected_settings = _HomePath("config.toml.rejected")

@@ -299,6 +299,13 @@ class Config:
             f'"auto", {_LENGTHS}, a count such as "500000 blocks", or empty',
         ),
     )
+    chain_replay_max: int = _setting(
+        "chain.replay_max",
+        5_000,
+        "A node that is more than this many blocks behind fetches a checkpoint from its peers instead of replaying "
+        "them. With 0 it always replays. A node that keeps all blocks fetches one only if it cannot replay.",
+        _between(0, 1_000_000_000),
+    )
 
     backup_to: str = _setting(
         "backup.to",

@@ -8,7 +8,6 @@ import trio
 
 from consensus.blocks.block import GENESIS_PAYLOAD
 from consensus.encoding import MalformedError, decode, encode
-from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import (
     UncoveredSnapshotError,
     VerifiedCheckpoint,
@@ -29,16 +28,16 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
+from node.joining.sync.install import FILE_BYTES_MAX, has_reached, store_rows
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
 from node.sessions.read_home import open_for_reading
 from node.sessions.storage.store_location import engine
-from node.store import Delete, Put, StoreBusyError
+from node.store import Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
 
-FILE_BYTES_MAX = 2 << 30
 ACCOUNTS_BYTES = 1 << 20
 """The approximate size of one section of accounts."""
 PROOF_EPOCHS = 3
@@ -161,8 +160,7 @@ async def _store(home: Home, terms: NetworkTerms, offered: VerifiedCheckpoint) -
     """Return whether the node will start from the checkpoint."""
     home.store.mkdir(mode=0o700, parents=True, exist_ok=True)
     async with engine(home) as store:
-        newest = [key async for key, _ in store.scan("chain", reverse=True, limit=1)]
-        if newest and newest[0] >= (key_of(offered.state.height),):
+        if await has_reached(store, offered.state.height):
             steps = [Put(row.table, row.key, row.value or b"") for row in offered.rows if row.table == HAND_OVERS]
             if lacks_steps := len(steps) > store.count(HAND_OVERS):
                 await store.commit(steps)
@@ -173,15 +171,10 @@ async def _store(home: Home, terms: NetworkTerms, offered: VerifiedCheckpoint) -
                 f"this node already has the chain beyond {_start_time(terms, offered.point.hour)}: "
                 "use a newer checkpoint; nothing was changed"
             )
-        await trio.to_thread.run_sync(_initialise_accounts, home, offered)
-        new = {(row.table, row.key) for row in offered.rows}
-        gone = [
-            Delete(table, key)
-            for table in ("branches", "credits", HAND_OVERS)
-            async for key, _ in store.scan(table)
-            if (table, key) not in new
-        ]
-        await store.commit([*gone, *(Put(row.table, row.key, row.value or b"") for row in offered.rows)])
+        await trio.to_thread.run_sync(initialise_accounts, home, offered)
+        for file in (home.accepted_checkpoint, home.trusted_block):  # the operator's choice overrides both
+            file.unlink(missing_ok=True)
+        await store_rows(store, offered.state.height, offered.rows)
     return True
 
 
@@ -194,7 +187,7 @@ def _restore_accounts(home: Home, offered: VerifiedCheckpoint) -> bool:
     return True
 
 
-def _initialise_accounts(home: Home, offered: VerifiedCheckpoint) -> None:
+def initialise_accounts(home: Home, offered: VerifiedCheckpoint) -> None:
     """Store the checkpoint's accounts. This precedes its consensus records, so that a crash in between is harmless."""
     with open_rows(home.chain) as rows:
         _check_accounts(offered, rows)

@@ -8,8 +8,10 @@ for the same file, and for another one as long as nobody else has joined.
 from dataclasses import dataclass
 from typing import Final
 
+from consensus.history.lineage import TrustedBlock
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import Home
+from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
 from node.net.contacts import CONTACTS, MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, former_network_file, joined_network, network_of, save_network_file
@@ -22,11 +24,12 @@ FINISH_MOVE: Final = "start the node, or run the same `lucid-node network move` 
 
 @dataclass(frozen=True, slots=True)
 class FetchedNetwork:
-    """A verified network file and, if it came through an invitation, the addresses of members."""
+    """A verified network file and, if it came through an invitation, the addresses of members and a final block."""
 
     signed: Signed
     terms: NetworkTerms
     members: tuple[MemberContact, ...] = ()
+    final: TrustedBlock | None = None
 
     @property
     def text(self) -> str:
@@ -42,7 +45,7 @@ def join_network(
     if replicas_gb is not None:
         home.write_settings({"replicas_gb": replicas_gb})
     enrol(home, network.terms, network.text, provisional=provisional)
-    remember_members(home, network.members)
+    remember_invitation(home, network)
 
 
 def check_can_join(home: Home, terms: NetworkTerms) -> None:
@@ -97,6 +100,20 @@ def enrol(home: Home, terms: NetworkTerms, text: str, *, provisional: bool = Fal
         home.provisional.touch()
     else:
         home.provisional.unlink(missing_ok=True)
+
+
+def remember_invitation(home: Home, network: FetchedNetwork) -> None:
+    """Leave an invitation's final block and addresses for the daemon. Raises UnavailableError."""
+    remember_final_block(home, network)
+    remember_members(home, network.members)
+
+
+def remember_final_block(home: Home, network: FetchedNetwork) -> None:
+    """Trust an invitation's block, unless this node has followed the chain itself. Raises UnavailableError."""
+    trusted = read_trusted_block(home, network.terms.network)
+    if network.final is not None and (trusted is None or not trusted.voters):
+        with explain_os_errors(f"{home.trusted_block} cannot be written"):
+            write_trusted_block(home, network.terms.network, network.final)
 
 
 def remember_members(home: Home, members: tuple[MemberContact, ...]) -> None:

@@ -134,7 +134,7 @@ async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FetchedNetwo
         )
     newest = combine([response.signed for response in networks])
     members = with_invited((), [member for response in networks for member in response.members])
-    return FetchedNetwork(*newest, members)
+    return FetchedNetwork(*newest, members, link.final)
 
 
 async def _request(dial: Dial, address: bytes, link: JoinLink) -> Welcome:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from node.home.data_directory import Home
-from node.joining.enrolment import FetchedNetwork, remember_members
+from node.joining.enrolment import FetchedNetwork, remember_invitation
 from node.network_spec.membership import carrier_of, save_network_file
 from node.wallet.new_home import creating_home
 from node.wallet.vault import Secrets
@@ -33,7 +33,7 @@ def init_node(home: Home, request: InitRequest) -> Secrets:
         if network is not None:
             carrier_of(home, network.terms)
             save_network_file(home, network.text, first=not home.network.exists())
-            remember_members(home, network.members)
+            remember_invitation(home, network)
         if pairing is not None:
             pairing.introduce(home, secrets)
     return secrets

@@ -3,6 +3,7 @@
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.joining.link import MEMBERS_MAX, NETWORK_BYTES, JoinLink, is_usable
+from node.joining.sync.trusted_block import read_trusted_block
 from node.net.contacts import read_contacts, with_invited
 from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.membership import carrier_of
@@ -20,7 +21,8 @@ def create_invitation(
     carrier = carrier_of(home, terms)
     own = encode_multiaddr(addresses[0] if addresses else _stopped_address(home, carrier))
     others = _other_members(home, carrier, own, peers)
-    return JoinLink(terms.network[:NETWORK_BYTES], carrier, (own, *others.values())), list(others)
+    final = read_trusted_block(home, terms.network)
+    return JoinLink(terms.network[:NETWORK_BYTES], carrier, (own, *others.values()), final), list(others)
 
 
 def _stopped_address(home: Home, carrier: Carrier) -> str:

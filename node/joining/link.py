@@ -3,13 +3,16 @@
     "lucid-join:" ‖ base32 of  length 1 ‖ transport 1 ‖ the first 20 bytes of the network ID ‖ members ‖ checksum 4
     member over Tor            the onion service's public key 32 ‖ port u16
     member over loopback       port u16
+    then, optionally           "zq7" ‖ base32 of  epoch u32 ‖ height u32 ‖ 18 bytes of a final block ID ‖ checksum 4
 
-The length counts all bytes, so text that follows the link in an email is ignored. The checksum is the start of the
-BLAKE3 hash of the bytes before it. The format cannot express a host name or an IP address.
+The length counts all bytes, so text that follows the link in an email is ignored, as the final block is by releases
+up to 0.4.0. A checksum is the start of the BLAKE3 hash of the bytes before it. The format cannot express a host name
+or an IP address.
 
 The link does not embed the network file, which would make it three times as long and could be an outdated revision.
 """
 
+import struct
 from base64 import b32decode, b32encode
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,6 +21,7 @@ from typing import Final
 
 from blake3 import blake3
 
+from consensus.history.lineage import TrustedBlock
 from node.exits import ErrorId, UsageError
 from node.net import loopback
 from node.network_spec.network_file import QR_PREFIX, Carrier
@@ -30,6 +34,9 @@ NETWORK_BYTES: Final = 20
 MEMBERS_MAX: Final = 3
 _CHECKSUM_BYTES: Final = 4
 _MEMBER_BYTES: Final[dict[int, int]] = {Carrier.TOR: 34, Carrier.LOOPBACK: 2}
+_FINAL_MARK: Final = "zq7"
+_FINAL: Final = struct.Struct("!II18s")
+_FINAL_LETTERS: Final = 48
 _TYPO: Final = "the invitation contains a typo (its checksum does not match): copy it again"
 
 
@@ -42,13 +49,18 @@ class JoinLink:
     carrier: Carrier
     addresses: tuple[bytes, ...]
     """The members' binary multiaddrs, starting with the inviter's."""
+    final: TrustedBlock | None = None
+    """A recent final block, which the new member's chain must contain."""
 
     def text(self) -> str:
         """Return the link."""
         members = b"".join(_pack_member(address, self.carrier) for address in self.addresses)
         body = bytes([self.carrier]) + self.network + members
         data = bytes([1 + len(body) + _CHECKSUM_BYTES]) + body
-        return PREFIX + b32encode(data + _checksum(data)).decode().rstrip("=").lower()
+        if self.final is None:
+            return PREFIX + _encode(data)
+        final = _FINAL.pack(self.final.epoch, self.final.height, self.final.block)
+        return PREFIX + _encode(data) + _FINAL_MARK + _encode(final)
 
 
 def has_link(text: str) -> bool:
@@ -59,10 +71,9 @@ def has_link(text: str) -> bool:
 def is_wrapped_link(words: Sequence[str]) -> bool:
     """Return whether several words are the pieces of one link, as when a wrapped link is pasted without quotes."""
     try:
-        read_link("".join(words[:-1]))
+        return read_link("".join(words[:-1])) != read_link("".join(words))  # or it ends before the last word
     except UsageError:
         return has_link("".join(words))
-    return False  # the link ends before the last word
 
 
 def _letters(text: str) -> str | None:
@@ -93,7 +104,24 @@ def read_link(text: str) -> JoinLink:
         raise UsageError("this version of lucid-node cannot read the invitation: update it, or ask for a network file")
     carrier = Carrier(data[1])
     addresses = tuple(_unpack_member(members[at : at + step], carrier) for at in range(0, len(members), step))
-    return JoinLink(data[2 : 2 + NETWORK_BYTES], carrier, addresses)
+    return JoinLink(data[2 : 2 + NETWORK_BYTES], carrier, addresses, _read_final(letters[len(_encode(data)) :]))
+
+
+def _read_final(letters: str) -> TrustedBlock | None:
+    """Return the final block after a link's members, unless other text follows them. Raises UsageError."""
+    with suppress(ValueError):
+        data = b32decode(letters[len(_FINAL_MARK) :][:_FINAL_LETTERS].upper())
+        if data[_FINAL.size :] == _checksum(data[: _FINAL.size]):
+            return TrustedBlock(*_FINAL.unpack_from(data))
+    if letters.startswith(_FINAL_MARK):
+        raise UsageError(
+            "the end of the invitation is incomplete or has a typo: copy it again", ErrorId.INVITATION_INVALID
+        )
+    return None
+
+
+def _encode(data: bytes) -> str:
+    return b32encode(data + _checksum(data)).decode().rstrip("=").lower()
 
 
 def _decode(letters: str) -> bytes:

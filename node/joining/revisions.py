@@ -13,7 +13,7 @@ from node.exits import UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
-from node.joining.enrolment import FetchedNetwork, remember_members
+from node.joining.enrolment import FetchedNetwork, remember_invitation
 from node.network_spec.membership import joined_network, load, save_network_file, sign_terms
 from node.network_spec.network_file import (
     BootstrapNode,
@@ -76,7 +76,7 @@ def install_revision(home: Home, revision: FetchedNetwork, name: str) -> Network
             f"{name} belongs to another network, {terms.network.hex()[:ID_DIGITS]}: "
             "`lucid-node network move` takes this node there"
         )
-    remember_members(home, revision.members)
+    remember_invitation(home, revision)
     if terms == held:
         return held
     if not newer(terms, held):

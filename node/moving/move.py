@@ -23,6 +23,7 @@ from node.joining.enrolment import (
     describe_joining,
     join_network,
     needs_move,
+    remember_final_block,
     remember_members,
 )
 from node.moving.switching import finish_move, next_network
@@ -125,6 +126,8 @@ def move_node(
         _store_request(home, request.network)
     elif request.network is not None and not home.next_network.exists():
         remember_members(home, request.network.members)
+    if request.network is not None:
+        remember_final_block(home, request.network)
     _carry_out(home, wait=wait)
     return plan
 

@@ -152,7 +152,9 @@ async def _clear(home: Home, store: Store) -> None:
 
     await _for_each_row(store, PLACEMENTS, (), forget_placement)
     await trio.to_thread.run_sync(_empty, home.chain)
-    for file in (home.leaving, home.provisional):
+    for activity in ("checkpoint", "final-block"):
+        clear_failure(home.path, activity)
+    for file in (home.leaving, home.provisional, home.offered_checkpoint, home.accepted_checkpoint):
         file.unlink(missing_ok=True)
     for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic", DISK_FAILURE, MOVE_FAILURE):
         clear_failure(home.path, activity)  # they may never run again

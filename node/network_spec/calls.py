@@ -68,8 +68,10 @@ EXPLAIN: Final = DaemonCall(
 class OwnProblem(TypedDict):
     """A fault of this node that makes its view of the other voters unreliable."""
 
-    cause: Annotated[str, "`clock`, `disk` or `behind`."]
+    cause: Annotated[str, "`clock`, `disk`, `behind` (it is catching up) or `stuck` (it cannot)."]
     message: Annotated[str, "The problem and its fix."]
+    percent: NotRequired[Annotated[int, "How much of the replay or of the checkpoint's download is done."]]
+    left_s: NotRequired[Annotated[int | None, "The estimated seconds until that ends; null at first."]]
 
 
 class RestoreStatus(TypedDict):

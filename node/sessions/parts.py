@@ -151,6 +151,7 @@ MACHINE_PATHS: Final = (
     *("vault", "vault.tpm", "drill", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
     *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since", "failures"),
     "replicas.location",
+    "sync",
 )
 """Entries that are no part of a session, and that snapshots leave out. A backup stores the vault separately."""
 NODE_PATHS: Final = (

@@ -422,6 +422,12 @@ CODES: Final = {
             "Keep it running, with free disk space.",
         ),
         (
+            "chain.stuck",
+            WARN,
+            "This node is behind and cannot catch up, for example because its peers conflict or have no checkpoint.",
+            "Follow the message. `lucid-node checkpoint load FILE` works without peers.",
+        ),
+        (
             "finality.restored",
             WARN,
             "This voter was restored, and votes again once enough others have signed on its chain.",

@@ -13,7 +13,7 @@ import rlp
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, keccak256
-from node.chain.execution.index import HEAD, Get, number_key
+from node.chain.execution.index import ACCOUNTS, HEAD, HISTORY, Get, number_key
 from node.chain.execution.receipts import NUMBER, header_fields
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.rows import ChainRows
@@ -94,5 +94,6 @@ def adopt(rows: ChainRows, header: bytes, name: Digest, addresses: Iterable[byte
     by_hash: Mapping[bytes, bytes] = {keccak256(value): value for value in given}
     if [*values(header, name, by_hash.get)] != given:
         raise MalformedError("the account state is out of order or has extra entries")
-    rows.commit([*by_hash.items(), (name, header), (number_key(number), name), (HEAD, name)])
+    starts = (ACCOUNTS, number.to_bytes(8, "big")), (HISTORY, (number + 1).to_bytes(8, "big"))
+    rows.commit([*by_hash.items(), (name, header), (number_key(number), name), (HEAD, name), *starts])
     return len(given)

@@ -4,6 +4,7 @@
     number ‖ u64     ──→ canonical payload hash         head      ──→ payload hash
     anchors ‖ hash   ──→ present if the payload opened, advanced or closed a session
     accounts         ──→ the first block number whose state is available, after pruning
+    history          ──→ after starting from a checkpoint: the block number from which no payload is missing
 
 Switching the head rewrites the numbers above the common ancestor. Receipts and positions are kept for every branch.
 """
@@ -17,6 +18,7 @@ from node.chain.execution.genesis import ADDRESSES
 
 HEAD: Final = b"head"
 ACCOUNTS: Final = b"accounts"
+HISTORY: Final = b"history"
 _LOCATION_BYTES: Final = 36
 
 

@@ -28,7 +28,7 @@ from node.joining.enrolment import (
     describe_joining,
     join_network,
     needs_move,
-    remember_members,
+    remember_invitation,
 )
 from node.joining.revisions import install_revision, next_revision, write_revision
 from node.network_spec import parameters
@@ -148,7 +148,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     if held is not None and held.network == terms.network:
         if offer is not None:
             home.write_settings({"replicas_gb": offer})
-        remember_members(home, network.members)
+        remember_invitation(home, network)
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
         if newer(terms, held):
             console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")

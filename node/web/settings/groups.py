@@ -85,6 +85,7 @@ LABELS: Final[Mapping[str, str]] = {
     "search_index": _("Find guests and text that was on screen"),
     "search_languages": _("Languages of the text on screen"),
     "chain_keep": _("Chain history to keep"),
+    "chain_replay_max": _("Most blocks to replay"),
     "backup_to": _("Destination"),
     "backup_keys_file": _("File with the bucket's credentials"),
     "backup_region": _("Region of the bucket"),

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import trio
 
+from consensus.history.lineage import TrustedBlock
 from consensus.ids import NO_NETWORK
 from consensus.records import pack
 from consensus.signing import KeyPair
@@ -27,6 +28,7 @@ from node.health.monitor import check_once
 from node.home.data_directory import Home
 from node.jobs.directory import new_job, update_record
 from node.joining.enrolment import FetchedNetwork
+from node.joining.sync.trusted_block import write_trusted_block
 from node.moving.move import _store_request
 from node.net.contacts import MemberContact, write_contacts
 from node.network_spec.membership import load
@@ -288,6 +290,7 @@ def use_network(used):
     assert daemon.status, daemon.outcome.text
     for file in (home.contacts, home.invited):
         write_contacts(file, (MemberContact(GUEST),))
+    write_trusted_block(home, bytes(32), TrustedBlock(1, 1, bytes(32)))
     home.provisional.touch()
     _use_payouts(home)
     _export_keys(used)

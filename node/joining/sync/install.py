@@ -1,0 +1,80 @@
+"""Making a node start from a verified checkpoint, while no daemon follows the chain."""
+
+import os
+from collections.abc import Sequence
+from enum import IntEnum
+from pathlib import Path
+from typing import Any, Final
+
+from consensus.blocks.actions import Keep
+from consensus.encoding import decode
+from consensus.history.ancestry import key_of
+from consensus.history.handover_log import HAND_OVERS
+from node.files.failures import clear_failure, report_failure
+from node.home.data_directory import Home
+from node.log import EventLog
+from node.store import Delete, Put, Store
+from pipeline.child import child
+from pipeline.programs import python_command
+
+FILE_BYTES_MAX: Final = 2 << 30
+INSTALLATION: Final = "checkpoint"
+"""The activity under which a failed installation is reported."""
+
+
+class Outcome(IntEnum):
+    """The exit codes of the checkpoint worker."""
+
+    DONE = 0
+    FAILED = 10
+    """The fault is this node's, and says nothing about the file."""
+    INVALID = 11
+    CONFLICT = 12
+    UNLINKED = 13
+
+
+async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> tuple[Outcome, bytes]:
+    """Run node/joining/sync/worker, and return its outcome with the result or the reason."""
+    command = python_command("node.joining.sync.worker", verb, home.path, file, *arguments)
+    with os.fdopen(os.memfd_create("checkpoint"), "rb") as output:
+        async with child(command, stdout=output.fileno()) as worker:
+            code = await worker.wait()
+        if code not in set(Outcome):
+            return Outcome.FAILED, f"its process ended with status {code}, possibly for lack of memory".encode()
+        output.seek(0)
+        return Outcome(code), output.read()
+
+
+async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
+    """Install the checkpoint that the previous daemon accepted, if any. After a crash, the next start repeats this."""
+    if not home.accepted_checkpoint.exists():
+        return
+    outcome, output = await run_worker("unpack", home, home.accepted_checkpoint)
+    if outcome is Outcome.DONE:
+        unpacked: Any = decode(output)
+        height, rows = unpacked
+        await store_rows(store, height, [Keep(table, (key,), value) for table, key, value in rows])
+        log.info("checkpoint.installed", height=height)
+        clear_failure(home.path, INSTALLATION)
+    elif outcome is Outcome.FAILED:  # a file that has become invalid is only fetched again
+        report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.decode()}")
+    home.accepted_checkpoint.unlink()
+
+
+async def has_reached(store: Store, height: int) -> bool:
+    """Return whether the stored final chain reaches a height."""
+    newest = [key async for key, _ in store.scan("chain", reverse=True, limit=1)]
+    return bool(newest) and newest[0] >= (key_of(height),)
+
+
+async def store_rows(store: Store, height: int, rows: Sequence[Keep]) -> None:
+    """Replace the consensus state with a checkpoint's. The signing journal stays, and so do any later blocks."""
+    new = {(row.table, row.key) for row in rows}
+    replaced = () if await has_reached(store, height) else ("branches", HAND_OVERS)
+    gone = [
+        Delete(table, key)
+        for table in ("credits", *replaced)
+        async for key, _ in store.scan(table)
+        if (table, key) not in new
+    ]
+    await store.commit([*gone, *(Put(row.table, row.key, row.value or b"") for row in rows)])

@@ -1,0 +1,79 @@
+"""The process that writes, verifies or unpacks a checkpoint file: python -P -m node.joining.sync.worker VERB HOME …
+
+Each takes seconds to minutes and much memory, which the daemon cannot spare. The output is the result if the exit code
+is 0, and otherwise the reason.
+"""
+
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from blake3 import blake3
+
+from consensus.blocks.block import BlockHeader
+from consensus.encoding import encode
+from consensus.errors import LucidError
+from consensus.history.lineage import ConflictingHistoryError, TrustedBlock, UnlinkedHistoryError, check_lineage
+from consensus.records import pack, unpack
+from node.exits import CheckFailedError, reason
+from node.home.data_directory import Home
+from node.joining.checkpoint import initialise_accounts, read_checkpoint, require_network, save_checkpoint
+from node.joining.sync.install import Outcome
+from node.joining.sync.protocol import CheckpointOffer, HeaderPage
+from pipeline.programs import enter
+
+
+def _save(home: Home, file: Path) -> bytes:
+    saved = save_checkpoint(home, file)
+    digest = blake3(file.read_bytes()).digest()
+    return pack(CheckpointOffer(saved.checkpoint.point.hour, saved.checkpoint.state.height, saved.size, digest))
+
+
+def _verify(home: Home, file: Path, height: str, *trusted: str) -> bytes:
+    """Check a file against each trusted block. The headers that lead to it are in a file beside it."""
+    terms = require_network(home)
+    offered = read_checkpoint(terms, file).checkpoint
+    if offered.state.height != int(height):
+        raise CheckFailedError("it is not the checkpoint that was offered")
+    for number, block in enumerate(trusted):
+        headers = _read_headers(file.with_suffix(f".{number}"))
+        check_lineage(terms.network, offered, unpack(TrustedBlock, bytes.fromhex(block)), headers)
+    return b""
+
+
+def _read_headers(file: Path) -> Iterator[BlockHeader]:
+    with file.open("rb") as pages:
+        while length := int.from_bytes(pages.read(4), "big"):
+            yield from unpack(HeaderPage, pages.read(length)).headers
+
+
+def _unpack(home: Home, file: Path) -> bytes:
+    """Store the accounts, and return the height and the rows for the store, which the daemon has open."""
+    offered = read_checkpoint(require_network(home), file).checkpoint
+    initialise_accounts(home, offered)
+    return encode([offered.state.height, [[row.table, row.key[0], row.value] for row in offered.rows]])
+
+
+def main(verb: str, root: str, file: str, *arguments: str) -> int:
+    """Carry out one verb."""
+    home = Home(Path(root))
+    try:
+        if verb == "save":
+            os.nice(10)
+            result = _save(home, Path(file))
+        else:
+            result = _verify(home, Path(file), *arguments) if verb == "verify" else _unpack(home, Path(file))
+    except (LucidError, OSError) as error:
+        sys.stdout.write(reason(error) if isinstance(error, OSError) else str(error))
+        if isinstance(error, UnlinkedHistoryError):
+            return Outcome.UNLINKED
+        if isinstance(error, ConflictingHistoryError):
+            return Outcome.CONFLICT
+        return Outcome.INVALID if isinstance(error, CheckFailedError) else Outcome.FAILED
+    sys.stdout.buffer.write(result)
+    return Outcome.DONE
+
+
+if __name__ == "__main__":
+    enter(main, *sys.argv[1:])
