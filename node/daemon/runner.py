@@ -1,13 +1,14 @@
 """The restart loop around the daemon, and the features that depend on it or outlive a single daemon.
 
 process ── alerts, health monitor
-  └─ store and tor ── reopened if either fails, and by `restart` with new settings
+  └─ store and tor ── reopened if either fails, after a repair, and by `restart` with new settings
        └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
 
 Without a network the daemon is a standalone one, and joining a network is a restart. The network stack, the chain
 and the payouts are imported only then.
 """
 
+import math
 import os
 import random
 import signal
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.admin_log.signing import keep_signed
 from node.alerts.delivery import ConfiguredAlertSender
@@ -30,6 +32,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.features.local_features import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
+from node.daemon.self_repair import SelfRepair
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import UNAVAILABLE, CommandError
 from node.files.failures import reporting_failure
@@ -54,6 +57,7 @@ from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.policies.policy_file import enclose_saved_policies
+from node.store.damage import report_damage
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets
@@ -128,11 +132,24 @@ class _RestartLoop:
         """The search of the current daemon."""
         self._refused = dict[NodeId, None]()
         """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
+        self._shutdown = trio.CancelScope()
+        """Gets a deadline when a signal arrives."""
+        self._is_ready = False
+        self._repair = SelfRepair(home, log, self._supervision, self._pause, lambda: self._shutdown.deadline < math.inf)
 
     async def run_with(self, config: Config) -> None:
         """Run with these settings until a signal or a restart, and reopen the store and tor if either fails."""
         self._config = config
-        await self._supervision.supervise("store or tor", self._run, self._reloader.may_retry)
+        await self._supervision.supervise(
+            "store or tor", partial(self._repair.run, self._run), self._reloader.may_retry
+        )
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait without a daemon. The process keeps running, because it sends the alerts."""
+        self._notify_ready()
+        self._shutdown = trio.CancelScope()
+        with trio.move_on_after(seconds):
+            await stop_on_signal(trio.CancelScope(), self._shutdown, self._log)
 
     async def _run(self) -> None:
         """Run until a signal or a restart. Raise failures of the store or tor, and errors that stop the first start."""
@@ -145,7 +162,8 @@ class _RestartLoop:
                 run_daemons = await self._open_transport(stack, opened)
                 with reporting_failure(self._home.path, CLEANUP, CLEANUP_FAILED):
                     await self._reclaim(opened)
-            with trio.CancelScope() as scope:
+            self._shutdown = trio.CancelScope()
+            with self._shutdown as scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
                     nursery.start_soon(self._reloader.cancel_on_restart, nursery.cancel_scope)
@@ -213,7 +231,7 @@ class _RestartLoop:
                 nursery.start_soon(self._renew_for_next_books, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
-            if isinstance(daemon.host.handling, Received):
+            if isinstance(daemon.host.handling, Received) and not self._repair.damage:
                 self._refused = {daemon.host.handling.peer: None, **self._refused}
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()
@@ -275,8 +293,14 @@ class _RestartLoop:
         book = AddressBook(NodeId(identity.public), nodes)
         jitter = random.Random(os.urandom(16))  # noqa: S311
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, jitter, network=self._terms.network)
-        daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
+        try:
+            daemon = await build(
+                opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion
+            )
+        except MalformedError as error:  # nothing but the store's rows has been decoded
+            raise report_damage(self._home.store, f"a row cannot be decoded: {error}") from error
         self._register_calls(daemon)
+        self._repair.blocks = None if daemon.chain is None else daemon.chain.participant.stored_blocks
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
@@ -318,10 +342,14 @@ class _RestartLoop:
         self._reloader.on_up()
         if type(daemon) not in self._announced:
             self._announce(daemon)
-        if not self._announced:
+        self._notify_ready()
+        self._announced.add(type(daemon))
+
+    def _notify_ready(self) -> None:
+        if not self._is_ready:
+            self._is_ready = True
             send("READY=1")
             self._nursery.start_soon(ping_watchdog)
-        self._announced.add(type(daemon))
 
     def _on_full(self, why: str) -> None:
         self._log.error(

@@ -39,6 +39,7 @@ from node.store import redofile
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind
 from node.store.reading import StoreDamagedError, has_store, read_only
+from node.store.repair_history import describe_failing_disk
 from node.wallet.passphrases import VAULT_FROM_BACKUP
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
@@ -150,6 +151,8 @@ def records(home: Home) -> Iterator[Finding]:
     """Check for known damage, an outdated store, orphaned chunk files, and sessions that retention has to delete."""
     if damage := load_failed_checks(home.backups).get(SCRUB):
         yield Finding("sessions.damaged", damage)
+    if advice := describe_failing_disk(home.path, wall_ms()):
+        yield Finding("disk.failing", advice)
     overdue = 0
     try:
         with read_only(home.store) as reader:

@@ -16,9 +16,10 @@ from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
 from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.timestamps.files import TimestampFiles
-from node.store import Store
+from node.store import Store, redofile
 from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore
+from node.store.integrity import REDO
 from node.wallet.vault import Secrets
 
 
@@ -72,6 +73,11 @@ async def open_store(
     """
     home.store.mkdir(mode=0o700, exist_ok=True)
     async with engine(home, stays=stays) as plain:
+        position = plain.peek(REDO, ())
+        if home.network.exists() and await trio.to_thread.run_sync(redofile.replay_has_gaps, home.redo, position):
+            from node.store.voting_record import doubt_voting_record  # imports the consensus
+
+            await trio.to_thread.run_sync(doubt_voting_record, home.redo)
         yield await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
 
 

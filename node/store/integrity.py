@@ -78,14 +78,16 @@ def set_aside(path: Path) -> Path:
 
 
 def is_consistent(txn: "lmdb.Transaction[bytes]", on_rows: Callable[[int], object] = lambda _count: None) -> bool:
-    """Read every row, and return whether a lookup of its key finds it. Raises lmdb.Error."""
+    """Read every row, and return whether none is missing and a lookup finds each. Raises lmdb.Error."""
     previous = b""
+    left = txn.stat()["entries"]
     for key, value in txn.cursor():
         if key <= previous or txn.get(key) != value:
             return False
         previous = key
+        left -= 1
         on_rows(1)
-    return True
+    return left == 0
 
 
 def _read(path: Path) -> int:

@@ -15,7 +15,7 @@ import errno
 import os
 import shutil
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -29,6 +29,7 @@ from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
+from node.store.damage import CORRUPTION, report_damage
 from node.store.integrity import (
     COMPACTION_REQUEST,
     DATA,
@@ -144,7 +145,7 @@ class LmdbStore:
 
     def peek_rows(self, table: str, prefix: Key, after: Key | None, limit: int) -> list[tuple[Key, bytes]]:
         self._check_open()
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             rows = page(txn, interval_after(table, prefix, after), limit)
         self._residency.touched(1 + len(rows))
         return [(decode(key)[1:], value) for key, value in rows]
@@ -156,12 +157,12 @@ class LmdbStore:
 
     def count(self, table: str) -> int:
         self._check_open()
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             return count_rows(txn, table, self._residency.touched)
 
     def total(self) -> int:
         """Return the number of rows in all tables."""
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             return total_rows(txn)
 
     def commits(self) -> int:
@@ -180,15 +181,26 @@ class LmdbStore:
     def raw(self, key: bytes) -> bytes | None:
         """Return the value under an encoded key, or None."""
         self._residency.touched(1)
-        with self._env.begin() as txn:
-            return txn.get(key)
+        try:  # `_reading` would double the time of a lookup
+            with self._env.begin() as txn:
+                return txn.get(key)
+        except CORRUPTION as error:
+            raise _translate_error(error, self._path) from error
+
+    @contextlib.contextmanager
+    def _reading(self) -> Iterator["lmdb.Transaction[bytes]"]:
+        try:
+            with self._env.begin() as txn:
+                yield txn
+        except CORRUPTION as error:
+            raise _translate_error(error, self._path) from error
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """Return the rows after a key, and the key to continue after: END when there are no more."""
         rows = dict[bytes, bytes]()
         left = Interval(after + b"\0", END, reverse=False)
         size = 0
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             while page_rows := page(txn, left, None):
                 self._residency.touched()
                 rows.update(page_rows)
@@ -234,14 +246,14 @@ class LmdbStore:
     async def _page(self, span: Interval, most: int | None) -> list[tuple[bytes, bytes]]:
         await trio.lowlevel.checkpoint()
         self._check_open()
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             rows = page(txn, span, most)
         self._residency.touched(1 + len(rows))
         return rows
 
     def _update_counts(self) -> None:
         """Count the rows of a store that an earlier release wrote last."""
-        with self._env.begin() as txn:
+        with self._reading() as txn:
             if stored_counts(txn) is not None:
                 return
             counts = recount(txn, self._residency.touched)
@@ -349,9 +361,16 @@ def set_damaged_aside(path: Path) -> Path | None:
 
     Return None if the store is readable. Raises StoreBusyError.
     """
-    lock = _claim(path, OPEN_TIMEOUT_S, stays=False)  # a store that another process is writing would look damaged
-    try:
+    with owning(path):  # a store that another process is writing would look damaged
         return None if is_readable(path) else set_aside(path)
+
+
+@contextlib.contextmanager
+def owning(path: Path) -> Iterator[None]:
+    """Keep other writers out of a store without opening it. Raises StoreBusyError."""
+    lock = _claim(path, OPEN_TIMEOUT_S, stays=False)
+    try:
+        yield
     finally:
         os.close(lock)
 
@@ -411,6 +430,8 @@ def _copy(env: lmdb.Environment, dest: Path) -> None:
 
 def _translate_error(error: lmdb.Error | OSError, folder: Path) -> Exception:
     """Translate an error in `folder` into one of the exceptions that Store specifies."""
+    if isinstance(error, CORRUPTION):
+        return report_damage(folder, str(error))
     code = error.errno if isinstance(error, OSError) else error.code
     # LMDB reports EIO for a partial write, which is how most disks fill up.
     if code in FULL or (code == errno.EIO and _free(folder) < _SCARCE):

@@ -78,6 +78,35 @@ def read_batch(file: Path, start: int) -> tuple[RowChanges, int]:
     return changes, end
 
 
+def read_changes(log: BinaryIO, end: int, containing: bytes = b"") -> Iterator[tuple[bytes, bytes | None]]:
+    """Yield the changes up to an offset in order, from the entries that contain the given bytes."""
+    log.seek(0)
+    for body, after in _entries(log, HEADER_BYTES):
+        if after <= end and containing in body:
+            yield from _decode_entry(body)
+        if after >= end:
+            return
+
+
+def replay_has_gaps(file: Path, position: bytes | None) -> bool:
+    """Return whether a store at this position would miss commits in spite of a replay.
+
+    An unreadable end is harmless only directly after the position: there, a crash tore an entry before its commit.
+    """
+    header, size = header_and_size(file)
+    applied = int.from_bytes((position or b"")[REDO_ID_BYTES:], "big")
+    if size <= HEADER_BYTES or applied == size:
+        return False
+    is_same_file = position is not None and position[:REDO_ID_BYTES] == header[len(REDO_MAGIC) :]
+    intact = applied if is_same_file else HEADER_BYTES
+    with file.open("rb") as log:
+        for body, end in _entries(log, intact):
+            if end - len(body) - _ENTRY.size != intact:
+                return True
+            intact = end
+    return intact < size and not (is_same_file and intact == applied)
+
+
 def is_damaged(file: Path, position: bytes | None = None) -> bool:
     """Return whether an entry that was written whole cannot be read. `position` is the store's row about the file.
 

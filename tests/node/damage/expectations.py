@@ -2,6 +2,7 @@
 
 NOT_SWEPT = {
     "chain": "the chain has its own recovery",
+    "store/repairs": "it exists only after a repair; tests/node/daemon damages it",
     "replicas": "other nodes' chunks are checked and repaired by the network",
     "control": "a socket, which each daemon creates anew",
     "onion.socket": "a socket, which each daemon creates anew",
@@ -17,6 +18,7 @@ def _removed(kinds):
 
 
 UNREPORTED = {
+    "store/crash": "only a stack that a crash has left in it has a meaning",
     "*lock:removed,changed store/lock.mdb:removed,changed store/owner:removed,changed": (
         "a lock, whose content does not matter"
     ),

@@ -1,0 +1,101 @@
+"""Replacing a damaged database, and copying the chain out of a damaged store: python -P -m node.store.salvage STORE
+
+The redo log does not hold the chain, and peers may have pruned it. It is copied to STORE/next if everything but single
+blocks is readable. Any exit status but 0 means that it is not.
+"""
+
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import lmdb
+
+from node.store.compaction import LOCK, WORTH_BYTES, successor_of
+from node.store.counts import count_rows
+from node.store.inspection import is_chain_indexed, name_in, table_rows
+from node.store.integrity import DATA
+from node.store.rows import row_key
+from pipeline.durable import sync
+from pipeline.programs import enter
+
+LAST: Final = f"{DATA}.damaged-last"
+UNSALVAGED: Final = f"{DATA}.damaged-unsalvaged"
+"""The names under which a file is set aside. The second is for one that may hold more than its replacement."""
+_TABLES: Final = ("branches", "chain", "credits", "handovers", "heights", "proof", "snapshot")
+_BATCH_ROWS: Final = 256
+
+
+def replace_database(folder: Path, aside: str, *, by_successor: bool = False) -> None:
+    """Set a closed database's file aside, in place of an earlier one of that name. Raises OSError."""
+    if (folder / DATA).exists():
+        (folder / DATA).replace(folder / aside)
+    (folder / LOCK).unlink(missing_ok=True)  # readers of the old file must not share it with those of the new one
+    if by_successor:
+        (folder / "next" / DATA).rename(folder / DATA)
+    sync(folder)
+    shutil.rmtree(folder / "next", ignore_errors=True)
+
+
+def _blocks(env: lmdb.Environment, txn: "lmdb.Transaction[bytes]") -> Iterator[tuple[bytes, bytes]]:
+    """Yield the blocks that the indexes name, and the ancestors of those that wait for finality."""
+    from consensus.blocks.block import read_block  # a standalone daemon needs none of these
+    from consensus.blocks.compression import expand
+    from consensus.encoding import MalformedError
+    from consensus.history.stored_blocks import LOST
+
+    def read(name: bytes) -> bytes | None:
+        try:
+            with env.begin() as own:  # an error ends a transaction
+                return own.get(row_key("blocks", (name,)))
+        except lmdb.Error:
+            return LOST
+
+    for _, name in table_rows(txn, "chain"):
+        yield row_key("blocks", (name,)), read(name) or LOST
+    seen = set[bytes]()
+    for key, _ in table_rows(txn, "branches"):
+        name = name_in(key)
+        while name not in seen and txn.get(row_key("heights", (name,))) is None and (row := read(name)):
+            seen.add(name)
+            try:
+                parent = read_block(expand(row)).header.parent
+            except MalformedError:
+                break
+            yield row_key("blocks", (name,)), row
+            name = parent
+
+
+def _write(target: lmdb.Environment, rows: Iterator[tuple[bytes, bytes]]) -> int:
+    written = 0
+    while batch := [*islice(rows, _BATCH_ROWS)]:
+        with target.begin(write=True) as txn:
+            for key, value in batch:
+                name_in(key)
+                if not txn.put(key, value, overwrite=False):
+                    raise ValueError("a row occurs twice")
+        written += len(batch)
+    return written
+
+
+def main(store: Path) -> int:
+    """Copy the chain, and return the exit status."""
+    size = 3 * (store / DATA).stat().st_size + WORTH_BYTES
+    with (
+        lmdb.open(os.fsencode(store), readonly=True, create=False, lock=False) as env,
+        lmdb.open(os.fsencode(successor_of(store)), map_size=size, mode=0o600, sync=False) as target,
+        env.begin() as txn,
+    ):
+        is_whole = all(_write(target, table_rows(txn, table)) == count_rows(txn, table) for table in _TABLES)
+        if not is_whole or not is_chain_indexed(txn):
+            return 1
+        _write(target, _blocks(env, txn))
+        target.sync(True)
+    return 0
+
+
+if __name__ == "__main__":
+    enter(main, Path(sys.argv[1]))

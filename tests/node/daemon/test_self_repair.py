@@ -1,0 +1,179 @@
+"""The repair loop on real files: what it finds, what it keeps, and when it stops."""
+
+import io
+import mmap
+import os
+from random import Random
+
+import pytest
+import trio
+
+from consensus.history.ancestry import key_of
+from consensus.machine.signatory import SILENCE
+from node.alerts import load_alerts
+from node.daemon import self_repair
+from node.daemon.self_repair import REBUILDS_MAX, SelfRepair
+from node.exits import UnavailableError
+from node.files.failures import load_failures
+from node.home.data_directory import Home
+from node.log import EventLog
+from node.runtime.supervisor import TaskSupervisor
+from node.sessions.open_home import open_store
+from node.store import Put, redofile
+from node.store.damage import DatabaseDamagedError, report_damage
+from node.store.integrity import DATA
+from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
+from pipeline.clock import wall_ms
+from tests.node.store.corruption import flip_bit, zero_pages
+from tests.system.homes import typed_here
+
+pytestmark = pytest.mark.component
+
+REPLICAS = {(number,): Random(number).randbytes(200) for number in range(100)}
+VOTE = b"the last vote"
+BLOCK = b"b" * 32
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    home = Home(tmp_path / "home")
+    typed_here(home.path, "init", "--insecure-plaintext-keys")
+    monkeypatch.setattr(self_repair, "POLL_S", 0.01)
+    monkeypatch.setattr(self_repair, "joined_network", lambda _home: None)
+    home.network.touch()
+
+    async def fill():
+        async with open_store(home) as store:
+            await store.commit([Put("replicas", key, value) for key, value in REPLICAS.items()])
+            await store.commit([Put("chain", (key_of(1),), BLOCK), Put("heights", (BLOCK,), key_of(1))])
+            await store.commit([Put("journal", (b"key",), VOTE)])
+
+    trio.run(fill)
+    return home
+
+
+async def run(home, first=None, pause=None):
+    """Run the loop around work that reads the store, and return its rows. `first` is called at the first start."""
+    log = EventLog(out=io.StringIO())
+    calls = [first] if first else []
+    rows = {}
+
+    async def work():
+        async with open_store(home, stays=True) as store:
+            if calls:
+                await calls.pop()(store)
+            for table in ("replicas", "journal", "chain"):
+                rows[table] = {key: value async for key, value in store.scan(table)}
+            await store.commit([Put("dht", (), b"")])
+
+    await SelfRepair(home, log, TaskSupervisor(log, home.path), pause, lambda: False).run(work)
+    return rows
+
+
+def alerts(home):
+    return [stored.alert.alert for stored in load_alerts(home)]
+
+
+INTACT = {"replicas": REPLICAS, "journal": {(b"key",): VOTE}, "chain": {(key_of(1),): BLOCK}}
+
+
+async def test_intact_store_is_left_alone(home):
+    (home.path / REPAIRS.pattern).write_bytes(b"\xff")
+    assert await run(home) == INTACT
+    assert alerts(home) == []
+
+
+async def test_changed_vote_is_found_before_a_large_store_opens(home, monkeypatch):
+    monkeypatch.setattr(self_repair, "SMALL_STORE_BYTES", 0)
+    flip_bit(home.store / DATA, VOTE, Random(1))
+    assert await run(home) == INTACT
+    assert alerts(home) == ["DataRepaired"]
+
+
+async def test_failed_read_is_repaired_although_its_caller_handles_the_error(home):
+    async def read_damaged(store):
+        zero_pages(home.store / DATA, REPLICAS[50,])
+        with pytest.raises(DatabaseDamagedError):
+            store.peek("replicas", (50,))
+        await trio.sleep_forever()
+
+    assert await run(home, read_damaged) == INTACT
+    assert alerts(home) == ["DataRepaired"]
+
+
+@pytest.mark.parametrize("file", ["store/data.mdb", "redo"])
+async def test_regular_inspection_restores_either_copy_from_the_other(home, monkeypatch, file):
+    async def damage(_store):
+        flip_bit(home.path / file, REPLICAS[50,], Random(2))
+        monkeypatch.setattr(self_repair, "INSPECTION_INTERVAL_S", 0)
+        await trio.sleep_forever()
+
+    assert await run(home, damage) == INTACT
+    assert not redofile.is_damaged(home.redo)
+    assert alerts(home) == ["DataRepaired"]
+
+
+@pytest.mark.parametrize("loss", ["flipped", "truncated", "store removed"])
+async def test_vote_that_is_lost_from_both_copies_suspends_the_voter(home, loss):
+    if loss == "truncated":
+        os.truncate(home.redo, home.redo.read_bytes().rindex(b"LUCR"))
+    else:
+        flip_bit(home.redo, VOTE, Random(3))
+    zero_pages(home.store / DATA, REPLICAS[50,])
+    if loss == "store removed":
+        (home.store / DATA).unlink()
+    rows = await run(home)
+    assert (rows["replicas"], [*rows["journal"]]) == (REPLICAS, [SILENCE])
+
+
+async def test_entry_torn_by_a_crash_is_no_damage(home):
+    home.redo.write_bytes(home.redo.read_bytes() + b"LUCR\0\0")
+    assert await run(home) == INTACT
+    assert alerts(home) == []
+
+
+async def test_node_with_payments_stops_if_both_copies_are_damaged(home):
+    async with open_store(home) as store:
+        await store.commit([Put("tron", (1,), b"sent")])
+    flip_bit(home.redo, VOTE, Random(4))
+    zero_pages(home.store / DATA, REPLICAS[50,])
+    for _ in range(2):
+        with pytest.raises(UnavailableError, match="lucid-node recover"):
+            await run(home)
+    assert alerts(home) == ["RepairStopped"]
+    assert not [*home.store.glob("*.damaged-*")]
+
+
+async def test_attempts_and_copies_are_bounded_and_the_disk_is_blamed(home, monkeypatch):
+    async def damage(_store):
+        home.chain.mkdir(exist_ok=True)
+        (home.chain / DATA).write_bytes(b"damaged")
+        raise report_damage(home.chain, "a test")
+
+    async def pause(_seconds):
+        assert "replace the disk" in load_failures(home.path)["repair"]
+        monkeypatch.setattr(self_repair, "wall_ms", lambda: wall_ms() + DAY_MS)
+
+    for _ in range(REBUILDS_MAX):
+        assert describe_failing_disk(home.path, wall_ms()) is None
+        await run(home, damage)
+    assert "probably failing" in describe_failing_disk(home.path, wall_ms())
+    await run(home, damage, pause)
+    assert alerts(home) == [*["DataRepaired"] * REBUILDS_MAX, "RepairStopped", "DataRepaired"]
+    assert len([*home.chain.iterdir()]) == 1
+    assert load_failures(home.path) == {}
+    assert describe_failing_disk(home.path, wall_ms() + 7 * DAY_MS) is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(40))
+async def test_no_record_is_lost_to_a_zeroed_page_or_a_damaged_page_header(home, seed):
+    dice = Random(seed)
+    data = bytearray((home.store / DATA).read_bytes())
+    page = seed // 2 % (len(data) // mmap.PAGESIZE) * mmap.PAGESIZE
+    if seed % 2:
+        data[page : page + mmap.PAGESIZE] = bytes(mmap.PAGESIZE)
+    else:
+        data[page + dice.randrange(48)] ^= 1 << dice.randrange(8)
+    (home.store / DATA).write_bytes(data)
+    assert await run(home) | {"chain": INTACT["chain"]} == INTACT
