@@ -154,3 +154,8 @@ def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Ver
     signed = [*(hand_over.finality for hand_over in proof.hand_overs), proof.finality]
     steps = tuple((voters, finality) for voters, finality in zip(signers, signed, strict=True) if finality)
     return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]), tuple(voter_sets(proof, trust)), steps)
+
+
+def replaced_tables(*, has_reached: bool) -> tuple[str, ...]:
+    """Return the tables that a checkpoint's rows replace. A node whose final chain reaches it keeps what follows."""
+    return ("credits",) if has_reached else ("credits", "branches", HAND_OVERS)

@@ -37,6 +37,8 @@ SILENCE: Final = journal_key(bytes(32))
 """The journal key under which the end of a signing suspension is stored. No real key has this value."""
 DATED: Final = 1
 """The `rank` in that row once its end has been computed from a clock that other members confirmed."""
+IN_DOUBT: Final = pack(replace(FRESH, target_hour=1 << 40))
+"""That row after a repair that may have lost signatures. `Signatory.start` gives the suspension its end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,11 +120,17 @@ class Signatory:
 
         A node that has signed on a chain but has none of its blocks must wait, or it would start a second chain.
         """
-        signed = (kept != FRESH for row, kept in self._journals.items() if row != ("journal", SILENCE))
-        if self.own.has_signed and state.height == 0 and not any(signed):
+        if state.height == 0 and self._has_lost_chain():
             return Silent(0)
         epoch = self._journals.get(("journal", SILENCE), FRESH).target_hour
         return Silent(epoch + 1) if epoch >= max(1, state.checkpoint.epoch) else None
+
+    def _has_lost_chain(self) -> bool:
+        """Return whether a node without blocks once had some. Its first signatures alone do not show that."""
+        journals = [journal for row, journal in self._journals.items() if row != ("journal", SILENCE)]
+        if any(journal.source_hour for journal in journals):
+            return True
+        return self.own.has_signed and (self._suspension() is not None or all(journal == FRESH for journal in journals))
 
     def restore_wait(self, state: State) -> RestoreWait | None:
         """Return why this node, if restored, does not vote on a branch even after its suspension, or None."""
