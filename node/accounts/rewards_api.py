@@ -75,6 +75,7 @@ class RewardsApi:
         known_from = self._known_from(begins)
         if first < begins != known_from:
             kept = [row async for row in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
+            kept = [(key, row) for key, row in kept if int(key[1]) < begins]  # others have been fetched again
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
             rewards = [_reward_from_record(key, row) for key, row in kept]
             return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
@@ -101,10 +102,11 @@ class RewardsApi:
     def _known_from(self, begins: int) -> int:
         """Return the first block from which all rewards are known: the start of the archive, or else `begins`."""
         row = self._store.peek(EARNED, ("begins",))
-        return begins if row is None else int.from_bytes(row, "big")
+        return begins if row is None else min(begins, int.from_bytes(row, "big"))
 
     async def archive(self, first: int, end: int) -> None:
         """Save the rewards of blocks that are about to be pruned, and the first block of each day."""
+        first = max(first, await self._bisect(end, self._has_block))  # a checkpoint may have left a gap
         if self._store.peek(EARNED, ("begins",)) is None:
             await self._store.commit([Put(EARNED, ("begins",), (0 if first <= 1 else first).to_bytes(8, "big"))])
         for at in range(first, end, PAGE_BLOCKS):

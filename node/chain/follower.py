@@ -7,12 +7,13 @@
 Payloads missing from the executor, for example after its directory was lost, are replayed from the node's blocks.
 """
 
-from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple, Protocol
 
 import trio
 
-from consensus.blocks.actions import BeginsLater, BuildPayload, ExecutePayload, NewBlock
+from consensus.blocks.actions import BuildPayload, ExecutePayload, NewBlock
 from consensus.blocks.block import GENESIS_PAYLOAD, read_block
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, NodeId
@@ -42,6 +43,10 @@ REBROADCAST_MAX: Final = 64
 """The maximum transactions per rebroadcast. This node's votes share the same send queue."""
 
 
+class MissingStateError(UnavailableError):
+    """The account state cannot be rebuilt from the stored blocks."""
+
+
 class AccountBalance(NamedTuple):
     """An account's balances at the head."""
 
@@ -49,6 +54,20 @@ class AccountBalance(NamedTuple):
     wei: int
     lucid: int
     """In base units, 10¹⁸ per LUCID."""
+
+
+class OldBlocks(Protocol):
+    """The source of the blocks before a node's starting checkpoint."""
+
+    async def fetch(self, *, height: float = math.inf, since_s: float = math.inf) -> bool:
+        """Fetch the blocks from a height and since a time. Return False if no connected peer has them."""
+
+    def is_pending(self, since_s: int) -> bool:
+        """Request the blocks since a time in the background, and return whether they are still to come."""
+
+
+async def _at_once(_slot: int | None) -> None:
+    """Delay nothing."""
 
 
 class Chain:
@@ -89,11 +108,18 @@ class Chain:
         self._stirred = trio.Event()
         self._moved = trio.Event()
         self._arrived = trio.Event()
+        self.replay_max = math.inf
+        """With more blocks than this to execute, a checkpoint is preferred."""
+        self.wait_for_turn: Callable[[int | None], Awaitable[None]] = _at_once
+        """Awaited with a block's slot before it is executed, and with None before a long rebuild of the accounts."""
+        self.lacks_state = False
+        """Whether the node is up without its account state, and executes no new blocks."""
+        self.can_rebuild = True
+        self.loaded = trio.Event()
         host.on_fact(ExecutePayload, self._asked.send_nowait)
         host.on_fact(BuildPayload, self._asked.send_nowait)
         host.on_fact(NewBlock, lambda _fact: self._stirred.set())
         host.on_fact(Delivered, self._on_delivered)
-        host.on_fact(BeginsLater, self._log_missing_history)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, reporting startup once the executor has caught up. The host must already be running."""
@@ -101,21 +127,30 @@ class Chain:
             await nursery.start(self.executor.run)
             self._host.submit(Subscribe(TOPIC))
             self._began = self.participant.head().height
-            await self._catch_up(self.participant.head().id)
+            _, executed, _, _ = await self.executor.ask("between", 0, 1 << 62)
+            if self._began - executed > self.replay_max or not await self._rebuild():
+                self.lacks_state = True
+                task_status.started()
+                task_status = trio.TASK_STATUS_IGNORED
+                await self.wait_for_turn(None)
+                if not (self.can_rebuild and await self._rebuild()):
+                    await trio.sleep_forever()  # the next daemon starts from a checkpoint
+                self.lacks_state = False
             await self._settle()
+            self.loaded.set()
             task_status.started()
             nursery.start_soon(self._answer)
             nursery.start_soon(self._follow)
             nursery.start_soon(self._load_senders)
             nursery.start_soon(self._rebroadcast)
 
-    def _log_missing_history(self, fact: BeginsLater) -> None:
-        """Log that no peer still has the blocks that this node needs."""
-        remedy = (
-            "run `lucid-node checkpoint load FILE` with a checkpoint from another node, "
-            "or connect to a node that keeps the whole chain"
-        )
-        self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=remedy)
+    async def _rebuild(self) -> bool:
+        """Execute the stored blocks that the executor lacks. Return False if some of them are gone."""
+        try:
+            await self._catch_up(self.participant.head().id)
+        except MissingStateError:
+            self.can_rebuild = False
+        return self.can_rebuild
 
     async def moved(self) -> None:
         """Wait until the head changes."""
@@ -127,6 +162,7 @@ class Chain:
         """Handle consensus requests to build or validate payloads, one at a time: the executor is single-threaded."""
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
+                await self.wait_for_turn(asked.block.header.slot)
                 await self._validate_payload(asked)
             elif self.participant.awaits_payload(asked.call):  # late ones would keep a slow node from catching up
                 await self._build(asked)
@@ -205,9 +241,9 @@ class Chain:
             try:
                 await self.executor.replay(payload)
             except KeyError:
-                raise UnavailableError(
+                raise MissingStateError(
                     "the chain's account state is missing, and this node no longer has the blocks to rebuild it: "
-                    "run `lucid-node checkpoint load FILE` with a checkpoint from another node"
+                    "keep it running, so that it fetches a checkpoint"
                 ) from None
 
     # ------------------------------------------------------------------ the head

@@ -74,6 +74,7 @@ class ChainPruner:
             and size >= max(LEAST_BYTES, before + before // GROWN)
             and self._rows.begin_successor(expected)
         ):
+            accounts = max(accounts, int.from_bytes(self._rows.get(index.ACCOUNTS) or b"", "big"))
             self._window = _RetainedWindow(first, min(accounts, self._height), is_compressed)
             self._left = self._retained_rows()
             self._pause_s = SLICE_S
@@ -98,8 +99,12 @@ class ChainPruner:
             MalformedError,
             KeyError,
         ):  # full disk or damage: keep everything and retry in the next epoch
-            self._rows.drop_successor()
-            self._left = None
+            self.cancel()
+
+    def cancel(self) -> None:
+        """Give up the pruning that is in progress, if any."""
+        self._rows.drop_successor()
+        self._left = None
 
     @property
     def _height(self) -> int:
@@ -110,8 +115,9 @@ class ChainPruner:
 
     def _retained_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield the retained rows of the canonical branch. Other branches are re-executed if they are needed."""
-        if (head := self._rows.get(index.HEAD)) is not None:
-            yield index.HEAD, head
+        for key in (index.HEAD, index.HISTORY):
+            if (value := self._rows.get(key)) is not None:
+                yield key, value
         yield index.ACCOUNTS, self._window.accounts.to_bytes(8, "big")
         yield from self._recipient_rows()
         for number in (0, *range(self._window.first, self._height + 1)):
@@ -151,8 +157,9 @@ class ChainPruner:
 
     def _payload(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows of a canonical payload, its receipts and its transactions' positions."""
-        name = self._evm.canonical_hash(number)
-        if name is None:
+        # The blocks below a gap still prove this node's sessions.
+        name = self._evm.canonical_hash(number) or Digest(self._rows.get(index.number_key(number)) or b"")
+        if not name:
             return
         payload = self._rows.get(index.payload_key(name))
         keys = [index.number_key(number), name, index.receipts_key(name), index.anchors_key(name)]

@@ -21,6 +21,7 @@ with permanent_imports():
     from node.chain.engine import Engine
     from node.chain.execution.evm import MISSING_STATE, Evm, InvalidPayloadError
     from node.chain.execution.genesis import ChainSpec, ContractSet
+    from node.chain.old_blocks import history_verbs
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
@@ -89,6 +90,7 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contrac
         pruning = ChainPruner(evm, rows)
         engine = Engine(evm, spec)
         engine.verbs["prune"] = pruning.request
+        engine.verbs |= history_verbs(evm, rows, pruning)
         serve(connection, engine, pruning)
 
 

@@ -116,6 +116,8 @@ class Evm:
         self._rows = CheckedRows(rows)
         self._context = ChainContext(spec.chain_id)
         self.genesis = self._begin(spec)
+        self.history_start = int.from_bytes(rows.get(index.HISTORY) or b"", "big")
+        """After starting from a checkpoint, the block number from which no payload is missing. Otherwise 0."""
         self._built: dict[bytes, tuple[Executed, UncommittedRows]] = {}
         """The last block built here, cached so that it need not be executed twice."""
 
@@ -284,6 +286,8 @@ class Evm:
 
     def canonical_hash(self, number: int) -> Digest | None:
         """Return the hash of the block at this height on the current chain, or None."""
+        if 0 < number < self.history_start - 1:  # a search must not take the blocks below a gap for a complete range
+            return None
         name = self.genesis if number == 0 else self._rows.get(index.number_key(number))
         return None if name is None else Digest(name)
 

@@ -85,11 +85,7 @@ def verify_receipt_proof(named: bytes, at: int, nodes: Sequence[bytes]) -> Trans
     try:
         given: Any = tuple(decode_rlp(node) for node in nodes)
         tries: Any = HexaryTrie  # the library is untyped
-        data = tries.get_from_proof(named, rlp.encode(at), given)
-        kind = data[0] if data and data[0] < 0x7F else 0
-        ok, gas, _bloom, logs = decode_rlp(data[1:] if kind else data)
-        events = tuple(EmittedLog(Address(address), tuple(topics), log_data) for address, topics, log_data in logs)
-        return TransactionReceipt(ok == b"\1", int.from_bytes(gas, "big"), events)
+        return decode_receipt(tries.get_from_proof(named, rlp.encode(at), given))
     except (
         BadTrieProof,
         ValidationError,
@@ -101,6 +97,14 @@ def verify_receipt_proof(named: bytes, at: int, nodes: Sequence[bytes]) -> Trans
         RecursionError,
     ) as error:
         raise MalformedError(f"the proof nodes do not lead to a receipt: {type(error).__name__}") from error
+
+
+def decode_receipt(data: bytes) -> TransactionReceipt:
+    """Decode a verified receipt, whose gas is cumulative."""
+    kind = data[0] if data and data[0] < 0x7F else 0
+    ok, gas, _bloom, logs = decode_rlp(data[1:] if kind else data)
+    events = tuple(EmittedLog(Address(address), tuple(topics), log_data) for address, topics, log_data in logs)
+    return TransactionReceipt(ok == b"\1", int.from_bytes(gas, "big"), events)
 
 
 def number_of(header: bytes) -> int:

@@ -17,7 +17,7 @@ from node.amounts import format_coins
 from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import ADDRESSES, ContractSet
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
-from node.chain.follower import Chain
+from node.chain.follower import Chain, OldBlocks
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.chain.voting import governance_calls
 from node.chain.voting.governance import (
@@ -74,7 +74,10 @@ class _GovernanceCall(NamedTuple):
 class GovernanceApi:
     """The governance handlers for one account."""
 
-    def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
+    def __init__(
+        self, chain: Chain, outbox: Outbox, now: Callable[[], Millis], old_blocks: OldBlocks | None = None
+    ) -> None:
+        self._old_blocks = old_blocks
         self._chain = chain
         self._outbox = outbox
         self._now = now
@@ -90,7 +93,7 @@ class GovernanceApi:
         account = self._outbox.address
         periods = await periods_of(executor, head)
         rows = await self._parameters()
-        listed = await proposals(self._chain, height, sum(periods))
+        listed = await self._proposals(height, sum(periods))
         counts = await tallies(executor, head, listed, account)
         eligible, may_vote = await voters(executor, head, height, account)
         return {
@@ -232,11 +235,16 @@ class GovernanceApi:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return *change, problem
 
+    async def _proposals(self, height: int, blocks: int) -> list[Proposal]:
+        if self._old_blocks is not None:
+            await self._old_blocks.fetch(height=height - blocks)
+        return await proposals(self._chain, height, blocks)
+
     async def _find_proposal(self, request: Request[governance_calls.GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         periods = await periods_of(self._chain.executor, self._chain.head)
-        listed = await proposals(self._chain, self._chain.head_number, sum(periods) + EXPIRED_BLOCKS)
+        listed = await self._proposals(self._chain.head_number, sum(periods) + EXPIRED_BLOCKS)
         matches = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
         if len(matches) != 1:
             many = "several proposal IDs start" if matches else "no proposal ID starts"

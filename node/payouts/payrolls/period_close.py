@@ -23,7 +23,7 @@ from node.amounts import format_amount, format_coins
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
-from node.chain.follower import Chain
+from node.chain.follower import Chain, OldBlocks
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
@@ -68,7 +68,16 @@ class ListVerdict(NamedTuple):
 class PayrollCalculator:
     """Calculates and stores the payrolls of one network."""
 
-    def __init__(self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: Tron | None) -> None:
+    def __init__(
+        self,
+        chain: Chain,
+        terms: NetworkTerms,
+        calendar: Timeline,
+        folder: Path,
+        tron: Tron | None,
+        old_blocks: OldBlocks | None = None,
+    ) -> None:
+        self._old_blocks = old_blocks
         self._chain = chain
         self._terms = terms
         self._calendar = calendar
@@ -285,6 +294,10 @@ class PayrollCalculator:
         while self._chain.participant.head().payload != self._chain.head:
             await self._chain.moved()  # query the branch that contains the final block
         begin, last, name, whole = await self._chain.executor.ask("between", *times)
+        if self._old_blocks is not None and whole > 1 and (before is None or whole >= begin):
+            await progress(f"payout period {span.period}: older blocks")
+            await self._old_blocks.fetch(since_s=0 if before is None else times[0])  # the first needs every holder
+            begin, last, name, whole = await self._chain.executor.ask("between", *times)
         rows = [] if listed is None else listed.rows()
         unseen = []
         if whole > max(1, begin):

@@ -23,7 +23,7 @@ from consensus.ids import Network, SessionId
 from consensus.records import unpack
 from node.chain.contract_calls import Order, anchor_head, close_session, open_session, pay
 from node.chain.executor import AnchoredSession, SessionCall
-from node.chain.follower import Chain
+from node.chain.follower import Chain, OldBlocks
 from node.chain.outbox import IN_BLOCK, CallState, CallStatus, Outbox
 from node.chain.outbox_rows import CLOSE, HEAD, OPEN
 from node.net.clock import SteadyClock
@@ -75,11 +75,14 @@ class SessionAnchorer:
         for outbox in outboxes:
             outbox.on_refused = self._on_refused
         self._chain = chain
+        self.old_blocks: OldBlocks | None = None
         self._began = clock.now()
         self._is_known: dict[SessionId, bool] = {}
         """Whether the outbox has all of a session's on-chain calls. That holds for sessions started during this run."""
         self._later: set[SessionId] = set()
         """The sessions to look up on the chain once this node has caught up."""
+        self._awaiting: dict[SessionId, int] = {}
+        """The sessions to look up once older blocks have arrived, with their start in seconds."""
         self._calendar = calendar
         self._network = network
         self._clock = clock
@@ -120,6 +123,10 @@ class SessionAnchorer:
         while True:
             if self._later and not self._is_behind:
                 self._new, self._later = self._new | self._later, set()
+            for session, since_s in [*self._awaiting.items()]:
+                if self.old_blocks is not None and not self.old_blocks.is_pending(since_s):
+                    del self._awaiting[session]
+                    self._new.add(session)
             await self._anchor_late()
             for session in [*self._open]:
                 await self._check(session)
@@ -238,6 +245,11 @@ class SessionAnchorer:
             return outbox.wants(call_key(session, OPEN))
         self._is_known[session] = True
         calls, is_closed = await self._chain.executor.calls_for(session)
+        if self._awaits_blocks(kept, calls, is_closed=is_closed):
+            self._is_known[session] = False
+            self._awaiting[session] = kept.opening.started // 1000
+            if is_closed:
+                return False
         if is_closed and not calls:  # closed in blocks that this node does not have: every call would be rejected
             self._is_known[session] = False
             return False
@@ -248,6 +260,12 @@ class SessionAnchorer:
         if calls:
             await outbox.settle()
         return True
+
+    def _awaits_blocks(self, records: SessionRecords, calls: Sequence[SessionCall], *, is_closed: bool) -> bool:
+        """Request older blocks if a session was opened in one, and return whether they are still to come."""
+        if self.old_blocks is None or not (is_closed or calls) or any(call.kind == OPEN for call in calls):
+            return False
+        return self.old_blocks.is_pending(records.opening.started // 1000)
 
     def _fits(self, kept: SessionRecords, call: SessionCall) -> bool:
         """Return whether a call matches the local records, which are partial in a copy taken mid-session."""
