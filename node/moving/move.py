@@ -14,6 +14,7 @@ import trio
 from node.console import format_count
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, explain_os_errors
+from node.files.failures import load_failures
 from node.health.finality import is_waiting
 from node.health.voter_changes import describe_handover
 from node.home.data_directory import Home
@@ -38,6 +39,7 @@ from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
+from node.sessions.storage.replica_disk import DISK_FAILURE, load_location
 from node.sessions.storage.tiers import chunks_of
 from node.store import StoreBusyError
 from node.store.reading import has_store
@@ -152,6 +154,10 @@ def _is_stalled(departure: LeaveResult) -> bool:
 def _obstacles(home: Home, departure: LeaveResult | None) -> Iterator[str]:
     if any(map(is_recording, home.journals.directories())):
         yield "a recording is running: end it first, so that its close is anchored"
+    if (problem := load_failures(home.path).get(DISK_FAILURE)) is not None:
+        yield problem
+    elif load_location(home).other is not None:
+        yield "replicas are being moved to another directory: let the running node finish that first"
     if departure is None:
         if read_contacts(home.contacts):
             yield "only a running node knows whether members need its vote or replicas: start it with `lucid-node run`"

@@ -2,8 +2,8 @@
 
 import errno
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from typing import Final
 
@@ -97,6 +97,7 @@ class DiskUpkeep:
             clear_failure(self._home.path, DISK_FAILURE)
             if self._problem is not None:
                 self._log.info("replicas.resumed", directory=str(self._files.folder))
+                self._move_due = 0.0
             if was_paused or folder != self._files.folder:
                 self._resume()
         self._problem = problem
@@ -151,27 +152,34 @@ class DiskUpkeep:
     # Comparing
 
     async def compare(self) -> None:
-        """Compare files and records in both directions. After a fault of the disk, `check` has it start again."""
+        """Compare files and records in both directions. After a fault of the disk, the comparison is due again."""
         outcomes = Counter[str]()
-        for first_byte in range(256):
-            try:
-                recorded = {replica.root: replica for replica in self._inventory.held_under(first_byte)}
-                listing = await trio.to_thread.run_sync(self._files.listing, first_byte)
-            except OSError:
-                self._comparison_due = 0.0
-                return
-            for root in sorted(recorded.keys() | listing.keys()):
-                if self._files.is_paused:
-                    self._comparison_due = 0.0
-                    return
-                with suppress(OSError, KeyError):  # a fault pauses the disk, and a file may have been deleted meanwhile
-                    if self._is_unrecorded(root):
-                        outcomes[await self._compare_file(root, listing.get(root, set()))] += 1
-                    elif root in recorded:
-                        await self._compare_record(recorded[root])
-                await trio.sleep(1 / COMPARED_PER_S)
+        try:
+            # Records come first, so that no file is deleted in favour of a recorded replica that is missing.
+            for first_byte in range(256):
+                await trio.lowlevel.checkpoint()
+                for replica in self._inventory.held_under(first_byte):
+                    async with self._turn():
+                        await self._compare_record(replica)
+            await self._retry_deletions()
+            for first_byte in await trio.to_thread.run_sync(self._files.first_bytes):
+                for root, kinds in sorted((await trio.to_thread.run_sync(self._files.listing, first_byte)).items()):
+                    async with self._turn():
+                        if self._is_unrecorded(root):
+                            outcomes[await self._compare_file(root, kinds)] += 1
+        except OSError:
+            self._comparison_due = 0.0
         if outcomes["rebuilt"] or outcomes["unknown"]:
             self._log.warning("replicas.unrecorded", rebuilt=outcomes["rebuilt"], unknown=outcomes["unknown"])
+
+    @asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        """Wait until the next replica may be compared. Raises OSError once the disk is paused."""
+        await trio.sleep(1 / COMPARED_PER_S)
+        if self._files.is_paused:
+            raise OSError(errno.EBUSY, "the replica disk is paused")
+        with suppress(OSError, KeyError):  # a fault pauses the disk, and a file may have been deleted meanwhile
+            yield
 
     def _is_unrecorded(self, root: Digest) -> bool:
         return root not in self._inventory.roots() and self._inventory.get_evidence(root) is None

@@ -188,8 +188,9 @@ class ReplicaDisk:
         present = sum(replica_path(folder, name).exists() for name in expected)
         if is_first:  # a restored data directory has records, but no directory that could be a mount point
             return present > 0 or not expected or not os.path.lexists(folder)
-        # An earlier release may have downloaded some of the replicas onto the mount point.
-        return 2 * present > len(expected) or (not expected and (folder / MARKER).exists())
+        if not expected:
+            return (folder / MARKER).exists() or not os.path.lexists(folder)
+        return 2 * present > len(expected)  # an earlier release may have downloaded some onto the mount point
 
     def _health_problem(self, now_s: float) -> str | None:
         files = self.files
