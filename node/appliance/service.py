@@ -12,15 +12,17 @@ from typing import Final, NamedTuple, TypedDict
 
 import consensus
 from node.appliance.installed_versions import Versions
-from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, unit
+from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
 from node.console import shell_word
 from node.exits import UnavailableError, UsageError
 from node.home import mounts
 from node.home.data_directory import Home
+from node.home.disks import mounted_disks
 from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
+from node.sessions.storage.replica_disk import replica_directories
 from pipeline import durable
 from pipeline.programs import python_command
 from pipeline.system_packages import missing_program
@@ -123,18 +125,36 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     credential = SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
     writes |= {Path(setting) for setting in (config.backup_to, config.store_chunks_to) if setting.startswith("/")}
+    writes |= _replica_paths(real)
     reads = {
         Path(setting)
         for setting in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file)
         if setting
     }
-    folders = (real.store, real.chunks, real.replicas, real.chain)
+    folders = (real.store, real.chunks, real.chain)
     parts = {
         path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
     }
     is_standalone = real.version.exists() and not real.network.exists()
     outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
     return Service(real.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
+
+
+def _replica_paths(home: Home) -> set[Path]:
+    """Return the paths that the service needs for replicas. It starts without them, so that it can report the disk.
+
+    A data disk is granted whole. systemd would bind-mount a directory on it, which keeps the old mount in the sandbox
+    when the disk is unplugged, and hides the new one.
+    """
+    paths = set()
+    for folder in map(Path.resolve, replica_directories(home)):
+        point = mounts.missing_mount(folder) or next(filter(os.path.ismount, (folder, *folder.parents)))
+        is_data_disk = point in mounted_disks() or not os.path.ismount(point)
+        if is_data_disk and not home.path.is_relative_to(point) and not is_hidden(point):
+            paths.add(point)
+        elif folder != home.replicas or folder == point:
+            paths.add(folder)
+    return paths
 
 
 def require_systemd() -> None:

@@ -168,8 +168,8 @@ def _files(service: Service) -> list[str]:
     home = service.home
     needs = service.needs
     lines = ["UMask=0077", "ProtectSystem=strict", "PrivateTmp=yes", "PrivateDevices=yes", "ProtectHome=tmpfs"]
-    lines += [f"BindReadOnlyPaths={quote_value(str(path))}" for path in needs if _is_hidden(path) and path != home]
-    hidden = [path for path in service.reads if _is_hidden(path) and not path.is_relative_to(home)]
+    lines += [f"BindReadOnlyPaths={quote_value(str(path))}" for path in needs if is_hidden(path) and path != home]
+    hidden = [path for path in service.reads if is_hidden(path) and not path.is_relative_to(home)]
     lines += [f"BindReadOnlyPaths={quote_value(f'-{path}')}" for path in hidden]
     lines += [_writable(path, "-") for path in service.writes if not path.is_relative_to(home)]
     lines += [_writable(path) for path in service.parts if not path.is_relative_to(home)]
@@ -177,10 +177,11 @@ def _files(service: Service) -> list[str]:
 
 
 def _writable(path: Path, optional: str = "") -> str:
-    return f"{'BindPaths' if _is_hidden(path) else 'ReadWritePaths'}={quote_value(f'{optional}{path}')}"
+    return f"{'BindPaths' if is_hidden(path) else 'ReadWritePaths'}={quote_value(f'{optional}{path}')}"
 
 
-def _is_hidden(path: Path) -> bool:
+def is_hidden(path: Path) -> bool:
+    """Return whether the sandbox hides a path unless it is granted."""
     return any(path.is_relative_to(folder) for folder in _HIDDEN)
 
 

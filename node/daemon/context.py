@@ -39,9 +39,8 @@ from node.sessions.open_home import OpenHome
 from node.sessions.replicas.placement_seed import ChainSeedSource, InterimSeedSource, SeedSource
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
-from node.sessions.storage.replica_disk import replica_directory
+from node.sessions.storage.disk_budget import budgeted_replicas
 from node.store import Key
-from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.transport_setup import tron_of
 from node.wallet.eras import EraKeyFiles
@@ -82,7 +81,7 @@ class DaemonContext:
         self.capacity = opened.config.replicas_gb * 1_000_000_000
         self.addresses: tuple[bytes, ...] = ()
         """The addresses at which the node is reachable, once it is running."""
-        self.replicas = ReplicaFiles(replica_directory(opened.home))
+        self.replicas = budgeted_replicas(opened.home)
         self.staged_rows = StagedRows(opened.store)
         book.set_remembered(with_invited(read_contacts(opened.home.contacts), read_contacts(opened.home.invited)))
         self.peer = self._peer(rows)

@@ -36,10 +36,9 @@ from node.sessions.recording.open_sessions import OpenSessions
 from node.sessions.records import HOLDS, load_open
 from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.replication_status import ReplicationTally
-from node.sessions.storage.replica_disk import replica_directory
+from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sharing.desktop_api import DesktopApi
 from node.sharing.links.link_onion import LinkApi
-from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms
@@ -61,7 +60,7 @@ class StandaloneStatusApi:
         self._web = web
         self._tor = tor
         self._parts = parts
-        self._replicas = ReplicaFiles(replica_directory(opened.home))
+        self._replicas = budgeted_replicas(opened.home)
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
@@ -87,7 +86,7 @@ class StandaloneStatusApi:
             "mode": "standalone",
             "web": local_status.service_addresses(self._web),
             "tor": local_status.tor_summary(self._tor),
-            **cast(DiskSpace, self._replicas.disk()),
+            **cast(DiskSpace, self._replicas.disk(self.opened.home.path)),
             **tally.to_json(0),  # type: ignore[typeddict-item]  # mypy wants the optional `traffic` after a `**`
             "newest": await self._progress.newest(),
             "failures": local_status.count_failures(self._parts, [control.serving]),

@@ -71,9 +71,9 @@ class ReplicaCounts(TypedDict):
 
 
 class DiskSpace(TypedDict):
-    """The free space of the replica disk."""
+    """The free disk space."""
 
-    disk_free: Annotated[int, "Free bytes."]
+    disk_free: Annotated[int, "Free bytes on the data directory's disk."]
     replica_room: Annotated[int, "Free bytes that replicas may use."]
 
 

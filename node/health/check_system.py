@@ -17,10 +17,14 @@ from node.alerts.findings import Finding
 from node.appliance import service
 from node.console import format_time, size
 from node.exits import CommandError
+from node.files.failures import load_failures
 from node.home.data_directory import Home, display
 from node.network_spec.membership import joined_network
+from node.sessions.storage.disk_budget import budgeted_replicas, copy_bytes, shares_space
+from node.sessions.storage.replica_disk import DISK_FAILURE, replica_directory
 from node.store.chunks.files import ChunkFiles
-from node.store.chunks.replicas import ReplicaFiles
+from node.store.compaction import SPARE_BYTES, has_space
+from pipeline import stores
 from pipeline.system_packages import install_command, not_installed, packages_with_need
 
 QUOTA_GB_MAX: Final = 50
@@ -85,7 +89,7 @@ def free_bytes(home: Home) -> int:
 
 def disk(home: Home) -> Iterator[Finding]:
     """Check the disk for errors, for free space, and for room for the replicas that the node has offered to store."""
-    yield from check_disk_errors(home)
+    yield from check_disk_errors(home.path)
     free = free_bytes(home)
     if free < DISK_LOW_BYTES:
         full = free < DISK_FULL_BYTES
@@ -100,26 +104,45 @@ def disk(home: Home) -> Iterator[Finding]:
     if most and (own := ChunkFiles(home.chunks).usage()) >= most:
         remedy = f"raise store.quota_gb in {home.settings} to continue recording"
         yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {remedy}")
-    promised = config.replicas_gb * 10**9 - (ReplicaFiles(home.replicas).usage() if home.replicas.exists() else 0)
-    if promised > free:
+    if free >= DISK_LOW_BYTES and config.chain_keep:
+        yield from _pruning_space(home)
+    if DISK_FAILURE not in load_failures(home.path):
+        with suppress(OSError):  # the daemon reports a replica disk that cannot be read
+            yield from _replica_disk(home, config.replicas_gb * 10**9)
+
+
+def _pruning_space(home: Home) -> Iterator[Finding]:
+    if (needed := copy_bytes(home.chain)) and not has_space(home.chain, needed):
         yield Finding(
-            "quota.promised",
-            f"store.replicas_gb offers other nodes {size(promised)} more, but only {size(free)} is free: lower it, "
-            "or free disk space",
+            "disk.low",
+            f"pruning {home.chain} needs up to {size(needed + SPARE_BYTES)}, but only "
+            f"{size(stores.free_bytes(home.chain))} is free: free disk space, or the chain keeps growing",
         )
 
 
-def check_disk_errors(home: Home, system: Path = Path("/sys")) -> Iterator[Finding]:
+def _replica_disk(home: Home, offered: int) -> Iterator[Finding]:
+    replicas = budgeted_replicas(home)
+    if replicas.folder.exists() and not shares_space(replicas.folder, home.path):
+        yield from check_disk_errors(replicas.folder, rescue="move the replicas to another disk with store.replicas_at")
+    promised = offered - replicas.usage()
+    if promised > (available := replicas.available_space()):
+        yield Finding(
+            "quota.promised",
+            f"store.replicas_gb offers other nodes {size(promised)} more, but only {size(available)} is free for them "
+            f"in {replicas.folder}: lower it, or free disk space",
+        )
+
+
+def check_disk_errors(
+    folder: Path, system: Path = Path("/sys"), rescue: str = "back up to another disk with `lucid-node backup --chunks`"
+) -> Iterator[Finding]:
     """Check ext4's error counter, which rises when an SD card wears out, for example."""
-    device = home.path.stat().st_dev
+    device = folder.stat().st_dev
     with suppress(OSError, ValueError):
         name = os.path.basename(os.readlink(system / f"dev/block/{os.major(device)}:{os.minor(device)}"))
         if count := int((system / "fs/ext4" / name / "errors_count").read_text(encoding="utf-8")):
-            remedy = (
-                "back up to another disk with `lucid-node backup --chunks`, "
-                "then replace this disk or repair it with `e2fsck`"
-            )
-            yield Finding("disk.failing", f"the disk of {home.path} ({name}) has had errors, {count} so far: {remedy}")
+            remedy = f"{rescue}, then replace this disk or repair it with `e2fsck`"
+            yield Finding("disk.failing", f"the disk of {folder} ({name}) has had errors, {count} so far: {remedy}")
 
 
 def clock(home: Home) -> Iterator[Finding]:
@@ -211,4 +234,4 @@ def screen(wanted: str | None, home: Home) -> Iterator[Finding]:
 
 def default_offer_gb(home: Home) -> int:
     """Return the gigabytes that a new member offers to other nodes by default: a fifth of the free space."""
-    return max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))
+    return max(1, min(QUOTA_GB_MAX, stores.free_bytes(replica_directory(home)) // 5_000_000_000))

@@ -41,7 +41,7 @@ from node.sessions.records import all_summary_rows, sessions_in
 from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
 from node.sessions.replicas.replication_status import ReplicationTally, read_totals
-from node.sessions.storage.replica_disk import replica_directory
+from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sessions.storage.tiers import chunks_of
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
@@ -178,12 +178,12 @@ def _on_disk(home: Home) -> _DiskStatus:
     terms = None
     with suppress(DamagedFileError):  # reported as `network_damage`
         terms = joined_network(home)
-    held = ReplicaFiles(replica_directory(home))
+    held = budgeted_replicas(home)
     return {
         "network": None if terms is None else terms.genesis.name,
         "network_id": None if terms is None else terms.network,
         "replica_bytes_most": home.config().replicas_gb * 10**9,
-        **cast(DiskSpace, held.disk()),
+        **cast(DiskSpace, held.disk(home.path)),
         "sessions_missing": 0,
         **_counts(home, held),
     }

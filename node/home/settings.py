@@ -399,6 +399,13 @@ class Config:
         "port 0 then selects the Unix socket `onion.socket` in the data directory.",
         TextFormat(rf"127\.0\.0\.1:(?:0|{_PORT})", "127.0.0.1:PORT"),
     )
+    replica_mbit_per_s: int = _setting(
+        "network.replica_mbit_per_s",
+        0,
+        "The bandwidth for sending replicas, and again for receiving those of other members, in Mbit/s. 0 means no "
+        "limit. Votes, storage challenges, live sessions and downloads of your own recordings never wait for it.",
+        _between(0, 100_000),
+    )
     traffic_gb_per_month: int = _setting(
         "network.traffic_gb_per_month",
         0,

@@ -1,7 +1,7 @@
 """The node's traffic in the current calendar month (UTC), and what it sheds to keep to the monthly limit.
 
-The count covers both directions of all peer connections, as the daemon hands them to tor. It is saved every minute and
-when the daemon stops, as the line `YYYY-MM RECEIVED SENT`.
+The count covers both directions of all peer connections, as the daemon hands them to tor. It is saved as the line
+`YYYY-MM RECEIVED SENT`: every hour, after much traffic, and when the daemon stops. Saving more often wears an SD card.
 """
 
 import re
@@ -21,6 +21,10 @@ from pipeline import durable
 
 POLL_S: Final = 5
 SAVED_POLLS: Final = 12
+"""The polls between two decisions whether to save."""
+SAVE_INTERVAL_S: Final = 3600
+UNSAVED_BYTES: Final = 50_000_000
+"""The traffic after which the count is saved early, so that a crash loses little of it."""
 REMEDY: Final = (
     "raise traffic_gb_per_month under [network] in config.toml and restart the node, or offer less disk space"
 )
@@ -101,12 +105,18 @@ class TrafficMeter:
 
     async def run(self) -> None:
         """Count and save until cancelled."""
+        due = trio.current_time()
         try:
             while True:
                 for _ in range(SAVED_POLLS):
                     self.poll()
                     await trio.sleep(POLL_S)
-                await trio.to_thread.run_sync(self._save, self.poll())
+                used, saved = self.poll(), self._saved
+                unsaved = used.received + used.sent - saved.received - saved.sent
+                if trio.current_time() >= due or unsaved >= UNSAVED_BYTES or used.month != saved.month:
+                    await trio.to_thread.run_sync(self._save, used)
+                    if self._saved == used:
+                        due = trio.current_time() + SAVE_INTERVAL_S
         finally:
             self._save(self.poll())
 

@@ -67,7 +67,15 @@ class StorageServices:
             presence.is_current,
             self.annotations.catalog_lock,
         )
-        self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encode_replica_by_root)
+        self.custodian = Custodian(
+            host,
+            inventory,
+            swarm,
+            replicas,
+            self._encoded,
+            self.catalog.encode_replica_by_root,
+            opened.config.replica_mbit_per_s,
+        )
         survey = Survey(network, host, swarm, store, presence)
         restore = ReplicaFetcher(
             me, host, inventory, survey, swarm, store, chunks, secrets, connected, opened.config.stripes

@@ -27,7 +27,9 @@ class AdvertiserHarness:
         self.bounds, self.offered = list[KeepAtMost](), list[int]()
         self.log = io.StringIO()
         parts: Any = (
-            SimpleNamespace(is_paused=False, spare=lambda: self.spare),
+            SimpleNamespace(
+                is_paused=False, spare=lambda: self.spare, is_nearly_full=lambda: self.spare <= -RESERVE_BYTES
+            ),
             SimpleNamespace(submit=self.bounds.append, clock=SimpleNamespace(now=lambda: Millis(0))),
             SimpleNamespace(held=lambda: (1, self.held)),
             SimpleNamespace(advertise=lambda advert: self.offered.append(advert.capacity)),

@@ -32,6 +32,7 @@ from node.overlay.replica_protocol.host_messages import (
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas import survey
+from node.sessions.replicas.rate_limit import RateLimit
 from node.store.chunks.replicas import ReplicaFiles
 from pipeline.stores import NoSpaceError
 
@@ -61,7 +62,10 @@ class Custodian:
         files: ReplicaFiles,
         encoded: Encoded,
         own_page: OwnPage = lambda _name, _root: None,
+        mbit_per_s: int = 0,
     ) -> None:
+        self._sending = RateLimit(mbit_per_s)
+        self._receiving = RateLimit(mbit_per_s)
         self._own_page = own_page
         self._host = host
         self._inventory = inventory
@@ -124,6 +128,7 @@ class Custodian:
                     await trio.to_thread.run_sync(self._files.append, order.root, at, data)
                     earned = patience.deadline + len(data) / PACE
                     patience.deadline = min(earned, trio.current_time() + IDLE_TIMEOUT_S)
+                    await self._receiving.wait(len(data))
 
                 await fetch(self._swarm, order.peer, what, have, put)
                 fetched = await trio.to_thread.run_sync(self._files.finish, order.root)
@@ -155,7 +160,11 @@ class Custodian:
         self._grants[order.peer, order.root] = order
 
     async def _serve(self, stream: PeerStream) -> None:
-        await serve(stream, self._find)
+        await serve(stream, self._find_paced)
+
+    def _find_paced(self, peer: NodeId, chunk: Digest, root: Digest) -> Readable | None:
+        source = self._find(peer, chunk, root)
+        return None if source is None else self._sending.pace(source)
 
     def _find(self, peer: NodeId, chunk: Digest, root: Digest) -> Readable | None:
         grant = self._grants.get((peer, root))

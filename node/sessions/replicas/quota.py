@@ -21,7 +21,7 @@ from node.network_spec.calls import DepartureProgress
 from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, STORAGE_2, Advert
 from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
-from node.store.chunks.replicas import RESERVE_BYTES, ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 
 POLL_S: Final = 60
 """The interval between checks of the free disk space."""
@@ -74,9 +74,10 @@ class StorageAdvertiser:
         while True:
             self._stirred = trio.Event()
             spare = await trio.to_thread.run_sync(self._files.spare)
+            is_urgent = spare < 0 and await trio.to_thread.run_sync(self._files.is_nearly_full)
             _, held = self._inventory.held()
             room = 0 if self.is_leaving else max(0, min(self._capacity, held + spare))
-            self._host.submit(KeepAtMost(room, at_once=spare < -RESERVE_BYTES // 2))
+            self._host.submit(KeepAtMost(room, at_once=is_urgent))
             self._advertise(max(room, held))
             with trio.move_on_after(POLL_S):
                 await self._stirred.wait()

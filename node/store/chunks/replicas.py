@@ -14,7 +14,7 @@ import errno
 import os
 import re
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -75,10 +75,14 @@ def replica_path(folder: Path, name: Digest, kind: str = "replica") -> Path:
 
 
 class ReplicaFiles:
-    """The replicas in a directory. In a daemon, node/sessions/storage/replica_disk maintains the attributes."""
+    """The replicas in a directory. In a daemon, node/sessions/storage/replica_disk maintains the attributes.
 
-    def __init__(self, folder: Path) -> None:
+    `own_needs` returns the bytes that the node needs for itself on a directory's disk.
+    """
+
+    def __init__(self, folder: Path, own_needs: Callable[[Path], int] = lambda _folder: 0) -> None:
         self.folder = folder
+        self._own_needs = own_needs
         self.marker: bytes | None = None
         """The content that the marker must have. Without one, the directory is created with the first replica."""
         self.other_folder: Path | None = None
@@ -91,22 +95,26 @@ class ReplicaFiles:
         """Keeps a move from copying a replica that is being finished or deleted."""
 
     def spare(self) -> int:
-        """Return the free bytes beyond the reserve; a negative number is the shortfall."""
+        """Return the free bytes beyond the reserve and the node's own needs; a negative number is the shortfall."""
         try:
-            return 0 if self.is_paused else free_bytes(self.folder) - RESERVE_BYTES
+            return 0 if self.is_paused else free_bytes(self.folder) - RESERVE_BYTES - self._own_needs(self.folder)
         except OSError:  # the next check of the disk reports it
             return 0
+
+    def is_nearly_full(self) -> bool:
+        """Return whether half of the reserve is used, so that there is no time left to hand replicas over."""
+        try:
+            return not self.is_paused and free_bytes(self.folder) < RESERVE_BYTES // 2
+        except OSError:  # the next check of the disk reports it
+            return False
 
     def available_space(self) -> int:
         """Return the number of bytes available for further replicas."""
         return max(0, self.spare())
 
-    def disk(self) -> dict[str, int]:
-        """Return the free disk space, and the part of it available for replicas, for `status`."""
-        try:
-            return {"disk_free": free_bytes(self.folder), "replica_room": self.available_space()}
-        except OSError:
-            return {"disk_free": 0, "replica_room": 0}
+    def disk(self, data_directory: Path) -> dict[str, int]:
+        """Return the data directory's free space, and the space available for replicas, for `status`."""
+        return {"disk_free": free_bytes(data_directory), "replica_room": self.available_space()}
 
     @property
     def is_paused(self) -> bool:

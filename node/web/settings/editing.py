@@ -20,7 +20,16 @@ from node.web.pages.i18n import translatable
 from node.web.settings.groups import HINTS, group_of
 
 HARMLESS: Final = frozenset(
-    {"fps", "quota_gb", "replicas_gb", "traffic_gb_per_month", "stripes", "search_index", "search_languages"}
+    {
+        "fps",
+        "quota_gb",
+        "replicas_gb",
+        "traffic_gb_per_month",
+        "replica_mbit_per_s",
+        "stripes",
+        "search_index",
+        "search_languages",
+    }
 )
 """The settings that need no TOTP code. Any other, including one added later, may expose or delete something."""
 SECRET: Final = frozenset({"alerts_webhook", "tor_bridges", "tron_nodes"})

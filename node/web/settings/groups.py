@@ -29,7 +29,7 @@ _COMMON: Final = {
     "contributing": SettingGroup(
         _("Storing for other members"),
         GENERAL,
-        ("replicas_gb", "replicas_at", "traffic_gb_per_month", "admitted_only"),
+        ("replicas_gb", "replicas_at", "traffic_gb_per_month", "replica_mbit_per_s", "admitted_only"),
         needs_network=True,
     ),
     "snapshots": SettingGroup(
@@ -102,6 +102,7 @@ LABELS: Final[Mapping[str, str]] = {
     "transport": _("Transport"),
     "listen": _("Address for other nodes"),
     "traffic_gb_per_month": _("Traffic limit per month, in GB"),
+    "replica_mbit_per_s": _("Bandwidth for copies of recordings, in Mbit/s"),
     "rpc": _("Address of the JSON-RPC server"),
     "rpc_reader": _("Public key for remote JSON-RPC"),
     "rpc_origins": _("Web sites that may use JSON-RPC"),
@@ -148,6 +149,7 @@ HINTS: Final[Mapping[str, str]] = {
     "alerts_webhook": _("For example a topic of ntfy. It is reached through Tor, and can read your alerts."),
     "alerts_report": _("It sums up sessions, backups and problems."),
     "traffic_gb_per_month": _("0 means no limit. Your own recordings can exceed it."),
+    "replica_mbit_per_s": _("0 means no limit. Live sessions are never limited."),
     "tor_several_circuits": _("Sharing feels faster, but more Tor relays see that there is a session."),
     "tor_bridges": _("Needed only where Tor is blocked. Copy them from bridges.torproject.org, one per line."),
     "tor_proxy": _("Needed only where the network allows no direct connections. Example: http://proxy.example:3128"),

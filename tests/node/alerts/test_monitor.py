@@ -121,13 +121,13 @@ def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
     about = tmp_path.stat().st_dev
     (tmp_path / "dev/block").mkdir(parents=True)
     (tmp_path / f"dev/block/{os.major(about)}:{os.minor(about)}").symlink_to("../../devices/mmcblk0p2")
-    assert list(check_disk_errors(Home(tmp_path), tmp_path)) == []
+    assert list(check_disk_errors(tmp_path, tmp_path)) == []
     (tmp_path / "fs/ext4/mmcblk0p2").mkdir(parents=True)
     count = tmp_path / "fs/ext4/mmcblk0p2/errors_count"
     count.write_text("0\n")
-    assert list(check_disk_errors(Home(tmp_path), tmp_path)) == []
+    assert list(check_disk_errors(tmp_path, tmp_path)) == []
     count.write_text("3\n")
-    (finding,) = check_disk_errors(Home(tmp_path), tmp_path)
+    (finding,) = check_disk_errors(tmp_path, tmp_path)
     assert finding.code == "disk.failing"
     assert "(mmcblk0p2) has had errors, 3 so far" in finding.mend
 
