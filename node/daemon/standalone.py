@@ -86,7 +86,7 @@ class StandaloneStatusApi:
             "mode": "standalone",
             "web": local_status.service_addresses(self._web),
             "tor": local_status.tor_summary(self._tor),
-            **cast(DiskSpace, self._replicas.disk(self.opened.home.path)),
+            **cast(DiskSpace, self._replicas.disk(self._opened.home.path)),
             **tally.to_json(0),  # type: ignore[typeddict-item]  # mypy wants the optional `traffic` after a `**`
             "newest": await self._progress.newest(),
             "failures": local_status.count_failures(self._parts, [control.serving]),
