@@ -29,6 +29,7 @@ from node.sessions.storage.replica_disk import (
     load_location,
 )
 from node.sessions.storage.replica_move import move_replicas
+from node.store.chunks.fanout import folders
 
 COMPARISON_INTERVAL_S: Final = 86_400.0
 COMPARED_PER_S: Final = 50
@@ -162,7 +163,8 @@ class DiskUpkeep:
                     async with self._turn():
                         await self._compare_record(replica)
             await self._retry_deletions()
-            for first_byte in await trio.to_thread.run_sync(self._files.first_bytes):
+            for folder in await trio.to_thread.run_sync(folders, self._files.folder):
+                first_byte = int(folder.name, 16)
                 for root, kinds in sorted((await trio.to_thread.run_sync(self._files.listing, first_byte)).items()):
                     async with self._turn():
                         if self._is_unrecorded(root):
