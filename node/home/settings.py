@@ -602,6 +602,7 @@ _REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
 READ_AT_EACH_USE: Final = frozenset(
     {key for section in ("record", "search", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
     - {"backup_chain"}
+    | {"replicas_at"}
 )
 """The settings that take effect without a restart. The daemon reads all others when it starts."""
 
