@@ -12,8 +12,6 @@ Source: docs/internals/protocol.md §9.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Annotated, ClassVar
 
 from blake3 import blake3
 
@@ -25,8 +23,8 @@ from consensus.history.checkpoint_sync import VerifiedCheckpoint
 from consensus.history.final_chain import FinalChain
 from consensus.history.paged_tree import PagedTree
 from consensus.history.proof import spell_voters
+from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import Network
-from consensus.records import Most
 
 
 class ConflictingHistoryError(LucidError):
@@ -35,23 +33,6 @@ class ConflictingHistoryError(LucidError):
 
 class UnlinkedHistoryError(LucidError):
     """The evidence shows neither that a checkpoint and a trusted block share a history, nor that they conflict."""
-
-
-@dataclass(frozen=True, slots=True)
-class TrustedBlock:
-    """The block of a final checkpoint."""
-
-    VERSION: ClassVar = 1
-    epoch: int
-    height: int
-    block: Annotated[bytes, Most(32)]
-    """Its ID. An invitation has only the start."""
-    voters: Annotated[bytes, Most(32)] = b""
-    """The hash of the epoch's voters and their era keys. An invitation has none."""
-
-    def matches(self, block: bytes) -> bool:
-        """Return whether an ID is that of this block."""
-        return block.startswith(self.block)
 
 
 def last_final(spec: ConsensusConfig, chain: FinalChain, tree: PagedTree) -> TrustedBlock:

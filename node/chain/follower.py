@@ -9,6 +9,7 @@ Payloads missing from the executor, for example after its directory was lost, ar
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple, Protocol
 
 import trio
@@ -146,10 +147,10 @@ class Chain:
 
     async def _rebuild(self) -> bool:
         """Execute the stored blocks that the executor lacks. Return False if some of them are gone."""
-        try:
-            await self._catch_up(self.participant.head().id)
-        except MissingStateError:
-            self.can_rebuild = False
+        head = self.participant.head()
+        with suppress(MissingStateError):
+            await self._catch_up(head.id)
+        self.can_rebuild = await self.executor.knows(head.payload)
         return self.can_rebuild
 
     async def moved(self) -> None:

@@ -148,6 +148,10 @@ class ChainRetention:
         if accounts:
             await self._chain.executor.ask("prune", first, accounts, is_compressed)
 
+    async def archive_earnings(self) -> None:
+        """Save the rewards of all final blocks, which the gap before a checkpoint would hide."""
+        await self._earnings.archive(await self._oldest_height(), self._chain.final_number + 1)
+
     async def _close_payrolls(self, overdue: int) -> bool:
         """Close the payout periods that have ended.
 

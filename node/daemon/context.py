@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import trio
+
 from consensus.calendar import Timeline
 from consensus.ids import NodeId
 from consensus.machine.participant import ConsensusParticipant
@@ -24,6 +26,7 @@ from node.net.presence import Presence
 from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
+from node.network_spec.calls import OwnProblem
 from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
 from node.network_spec.membership import former_network_ids
 from node.network_spec.network_file import NetworkTerms
@@ -88,6 +91,10 @@ class DaemonContext:
         self.host = Host(self.peer, swarm, opened.store, SteadyClock(), self.staged_rows)
         self.lots = self._lots()
         self.chain = self._chain()
+        self.sync_problem: Callable[[], OwnProblem | None] = lambda: None
+        """Returns how far the node has caught up with the chain, or why it cannot."""
+        self.checkpoint_accepted = trio.Event()
+        """Set when the next daemon has to install a fetched checkpoint."""
         self.tron = tron_of(opened.home, opened.config, terms)
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory

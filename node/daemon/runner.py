@@ -229,12 +229,17 @@ class _RestartLoop:
                 with suppress(CommandError):  # a daemon that is starting cannot be notified of a revision
                     await self._renew_for_new_revision()
                 nursery.start_soon(self._renew_for_next_books, daemon)
+                nursery.start_soon(self._renew_for_checkpoint, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
             if isinstance(daemon.host.handling, Received) and not self._repair.damage:
                 self._refused = {daemon.host.handling.peer: None, **self._refused}
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()
+
+    async def _renew_for_checkpoint(self, daemon: "Daemon") -> None:
+        await daemon.checkpoint_accepted.wait()
+        self._renewed.set()
 
     async def _renew_for_next_books(self, daemon: "Daemon") -> None:
         """Replace the daemon when the network file's next books open, which may be on another TRON chain."""

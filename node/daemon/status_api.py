@@ -123,6 +123,7 @@ class StatusApi:
                 daemon.host.clock.now(),
                 daemon.peer.clocks,
                 Home(daemon.control.home),
+                daemon.sync_problem(),
             ),
             "account": _account(daemon.chain),
             "release": RELEASE,

@@ -61,9 +61,9 @@ class VoterApi:
     def _finality(self) -> calls.FinalityStatus:
         context = self._context
         now = context.host.clock.now()
-        return chain_status(self._participant, context.calendar, now, context.peer.clocks, context.opened.home)[
-            "finality"
-        ]
+        return chain_status(
+            self._participant, context.calendar, now, context.peer.clocks, context.opened.home, context.sync_problem()
+        )["finality"]
 
     def handover(self) -> calls.VoteHandover:
         """Return whether finality can do without this node."""

@@ -30,6 +30,7 @@ from node.daemon.features.network_features import (
 from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
 from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
+from node.joining.sync.install import install_fetched
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.host import TABLES, load
@@ -140,6 +141,7 @@ async def build(
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""
+    await install_fetched(opened.home, opened.store, log)
     rows = await load(opened.store, TABLES)
     followed = StoredChain(rows, opened.store.peek).followed_terms(terms)
     if followed != terms:

@@ -8,7 +8,7 @@ for the same file, and for another one as long as nobody else has joined.
 from dataclasses import dataclass
 from typing import Final
 
-from consensus.history.lineage import TrustedBlock
+from consensus.history.trusted_block import TrustedBlock
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block

@@ -21,7 +21,7 @@ from typing import Final
 
 from blake3 import blake3
 
-from consensus.history.lineage import TrustedBlock
+from consensus.history.trusted_block import TrustedBlock
 from node.exits import ErrorId, UsageError
 from node.net import loopback
 from node.network_spec.network_file import QR_PREFIX, Carrier

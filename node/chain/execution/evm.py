@@ -282,7 +282,15 @@ class Evm:
         header = self.header(name)
         if name != self._rows.get(index.HEAD):
             parents = lambda block: Digest(self.header(block).parent_hash)  # noqa: E731
-            self._rows.commit(index.numbers_to(name, header.block_number, parents, self._rows.get))
+            number = header.block_number
+            rows = index.numbers_to(name, number, parents, self._rows.get)
+            if number < int.from_bytes(self._rows.get(index.ACCOUNTS) or b"", "big"):  # the store has lost its chain
+                self.history_start = min(self.history_start, number + 1)
+                rows += [
+                    (index.ACCOUNTS, number.to_bytes(8, "big")),
+                    (index.HISTORY, self.history_start.to_bytes(8, "big")),
+                ]
+            self._rows.commit(rows)
 
     def canonical_hash(self, number: int) -> Digest | None:
         """Return the hash of the block at this height on the current chain, or None."""

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from consensus.ids import NodeId
 from node.accounts.sweep_api import SweepApi
 from node.accounts.transfer_api import TransferApi
 from node.chain.follower import Chain
@@ -13,6 +14,10 @@ from node.chain.registration_pow import RegistrationProver
 from node.chain.voting.governance_api import GovernanceApi
 from node.daemon.chain_retention import ChainRetention
 from node.daemon.context import DaemonContext
+from node.joining.sync.history import HistoryFetcher
+from node.joining.sync.protocol import PROTOCOL
+from node.joining.sync.server import SyncServer
+from node.joining.sync.syncer import ChainSyncer
 from node.net.endpoints import parse_endpoint
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.payrolls.payroll_api import PayrollApi
@@ -29,6 +34,37 @@ if TYPE_CHECKING:
 
 RPC_PORT: Final = 8545
 """The port of the JSON-RPC onion service."""
+RESTORE_EPOCHS: Final = 24
+"""How long pruning waits for older blocks, from which it saves evidence and rewards."""
+
+
+class SyncFeature:
+    """Serving and fetching checkpoints and older blocks."""
+
+    def __init__(self, context: DaemonContext, chain: Chain) -> None:
+        home, store, config = context.opened.home, context.opened.store, context.opened.config
+        swarm, log = context.swarm, context.log
+
+        def peers() -> list[NodeId]:
+            return [*context.peer.connected]
+
+        self._server = SyncServer(home, store, chain, lambda: bool(context.traffic.shedding), log)
+        swarm.serve_streams(PROTOCOL, self._server.serve, 3)
+        self.history = HistoryFetcher(store, chain, self._server, swarm, peers, log)
+        self.syncer = ChainSyncer(home, chain, context.host, swarm, peers, self._server.position, log)
+        self.syncer.uses_checkpoints = config.chain_replay_max > 0
+        is_bootstrap = any(bootstrap.node == context.me for bootstrap in context.terms.bootstrap_nodes)
+        if config.chain_replay_max and config.chain_blocks(chain.executor.spec.slot_s, is_met_first=is_bootstrap):
+            chain.replay_max = config.chain_replay_max
+        context.sync_problem = self.syncer.problem
+        context.checkpoint_accepted = self.syncer.accepted
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start the tasks, which wait until they are needed."""
+        tasks.keep("checkpoint offer", self._server.run)
+        tasks.keep("checkpoint fetch", self.syncer.run)
+        tasks.keep("final block", self.syncer.track_finality)
+        tasks.keep("older blocks", self.history.run)
 
 
 class ChainFeature:
@@ -41,10 +77,16 @@ class ChainFeature:
         accounts = anchoring.outboxes
         self._chain = chain
         self._admission = RegistrationProver(context.host, context.network, context.me, context.log)
-        self.payrolls = PayrollCalculator(chain, context.terms, context.calendar, opened.home.payrolls, context.tron)
+        self._sync = SyncFeature(context, chain)
+        history = anchoring.old_blocks = self._sync.history
+        self.payrolls = PayrollCalculator(
+            chain, context.terms, context.calendar, opened.home.payrolls, context.tron, history
+        )
         self._pruner = ChainRetention(opened, context.terms, chain, self.payrolls, accounts, control, now, context.log)
+        self._sync.syncer.before_gap = self._pruner.archive_earnings
+        self._restore_s = RESTORE_EPOCHS * context.calendar.epoch_ms / 1000
         TransferApi(chain, anchoring.outbox, now).register(control)
-        GovernanceApi(chain, anchoring.outbox, now).register(control)
+        GovernanceApi(chain, anchoring.outbox, now, history).register(control)
         PoolApi(context.host, chain.participant).register(control)
         PayrollApi(self.payrolls, accounts).register(control)
         TreasuryBooks(self.payrolls).register(control)
@@ -54,7 +96,14 @@ class ChainFeature:
         """Load the chain and start following it."""
         await tasks.nursery.start(self._chain.run)
         tasks.keep("admission", self._admission.run)
-        tasks.keep("history", self._pruner.run)
+        tasks.keep("history", self._prune)
+        await self._sync.start(tasks)
+
+    async def _prune(self) -> None:
+        await self._chain.loaded.wait()
+        with trio.move_on_after(self._restore_s):
+            await self._sync.history.restored.wait()
+        await self._pruner.run()
 
 
 class RpcFeature:

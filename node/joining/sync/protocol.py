@@ -14,7 +14,7 @@ import trio
 
 from consensus.blocks.block import BLOCK_BYTES_MAX, BlockHeader
 from consensus.encoding import MalformedError
-from consensus.history.lineage import TrustedBlock
+from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NodeId
 from consensus.records import Most, Size, pack, unpack
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm

@@ -6,8 +6,9 @@ It has a file of its own, so that it outlasts the loss of the store.
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
-from consensus.history.lineage import TrustedBlock
-from consensus.history.snapshot import unwrap_row, wrap_row
+from blake3 import blake3
+
+from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import Network
 from consensus.records import Size, pack, unpack
 from node.files.state_file import OnDamage, StateFile
@@ -24,9 +25,15 @@ class TrustedBlockFile:
     block: TrustedBlock
 
 
+def _parse(data: bytes) -> TrustedBlockFile:
+    if blake3(data[32:]).digest() != data[:32]:  # a flipped bit must not become a conflict with every peer
+        raise ValueError("the checksum does not match")
+    return unpack(TrustedBlockFile, data[32:])
+
+
 TRUSTED_BLOCK: Final = StateFile(
     "sync/final",
-    lambda data: unpack(TrustedBlockFile, unwrap_row(data)),
+    _parse,
     OnDamage.REBUILD,
     "a checkpoint is compared with several peers instead",
 )
@@ -41,4 +48,5 @@ def read_trusted_block(home: Home, network: Network) -> TrustedBlock | None:
 def write_trusted_block(home: Home, network: Network, block: TrustedBlock) -> None:
     """Replace the trusted block. Raises OSError."""
     home.sync.mkdir(mode=0o700, exist_ok=True)
-    durable.replace(home.trusted_block, wrap_row(pack(TrustedBlockFile(network, block))))
+    record = pack(TrustedBlockFile(network, block))
+    durable.replace(home.trusted_block, blake3(record).digest() + record)

@@ -14,7 +14,8 @@ from blake3 import blake3
 from consensus.blocks.block import BlockHeader
 from consensus.encoding import encode
 from consensus.errors import LucidError
-from consensus.history.lineage import ConflictingHistoryError, TrustedBlock, UnlinkedHistoryError, check_lineage
+from consensus.history.lineage import ConflictingHistoryError, UnlinkedHistoryError, check_lineage
+from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
 from node.exits import CheckFailedError, reason
 from node.home.data_directory import Home

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.history.lineage import TrustedBlock
+from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NO_NETWORK
 from consensus.records import pack
 from consensus.signing import KeyPair

@@ -1,0 +1,395 @@
+"""The choice between replaying blocks and fetching a checkpoint, and the report on a node that is behind.
+
+    a block far in the past ───────┐
+    every peer has pruned ours ────┼─→ compare the peers ──→ download ──→ verify ──→ restart the daemon, install
+    the account state is lost ─────┘                 └─→ no checkpoint: replay meanwhile, and ask again
+
+Source: docs/internals/protocol.md §11.
+"""
+
+import math
+import random
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+import trio
+
+from consensus.backoff import RetryDelays
+from consensus.blocks.actions import BeginsLater, NewBlock, NewFinal
+from consensus.blocks.block import block_id
+from consensus.history.catchup import replayable
+from consensus.history.paged_tree import STALLED_EPOCHS
+from consensus.history.snapshot import SNAPSHOT_EPOCHS
+from consensus.history.trusted_block import TrustedBlock
+from consensus.ids import NodeId
+from node.chain.follower import Chain
+from node.console import format_time, size, span
+from node.exits import reason
+from node.files.failures import clear_failure, load_failures, reporting_failure
+from node.home.data_directory import Home
+from node.joining.sync.download import discard_download, download, download_path, verify_download
+from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, Outcome
+from node.joining.sync.progress import Progress, describe_progress
+from node.joining.sync.protocol import CheckpointOffer, HeaderPage, SyncRequest, Wanted, ask_peer
+from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
+from node.log import EventLog
+from node.net.host import Host
+from node.net.swarm import Swarm
+from node.network_spec.calls import OwnProblem
+
+COMPARED_PEERS: Final = 3
+"""How many peers a node without a trusted block waits for, for up to a minute."""
+ASKED_PEERS: Final = 8
+STUCK_S: Final = 600
+"""A replay that adds no block for this long is stuck."""
+_LOAD: Final = "stop it and run `lucid-node checkpoint load FILE` with a file from a member that you trust"
+_INVITE: Final = "ask a member that you trust for a new invitation, and run `lucid-node network join LINK`"
+
+
+class ChainSyncer:
+    """The task that brings a node that is far behind up to date. It does nothing while the node follows the chain."""
+
+    def __init__(
+        self,
+        home: Home,
+        chain: Chain,
+        host: Host,
+        swarm: Swarm,
+        peers: Callable[[], Iterable[NodeId]],
+        position: Callable[[], TrustedBlock],
+        log: EventLog,
+    ) -> None:
+        self._home = home
+        self._chain = chain
+        self._participant = chain.participant
+        self._network = chain.participant.spec.network
+        self._clock = host.clock
+        self._swarm = swarm
+        self._peers = peers
+        self._position = position
+        self._log = log
+        self._slot_s = chain.participant.params.slot_ms / 1000
+        self._epoch_slots = chain.participant.params.hour_slots
+        self.uses_checkpoints = True
+        self.before_gap: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        """Awaited before a returning node skips blocks."""
+        self.accepted = trio.Event()
+        """Set when a checkpoint waits for the next daemon to install it."""
+        self._stirred = trio.Event()
+        self._finalised = trio.Event()
+        self._may_replay = False
+        self._is_far_behind = False
+        self._has_conflict = False
+        self._gap: BeginsLater | None = None
+        self._problem: OwnProblem | None = None
+        self._wrong_chain: OwnProblem | None = None
+        self._replay: Progress | None = None
+        self._has_replayed = False
+        self._invalid: dict[NodeId, bytes] = {}
+        """The last invalid file of each connected peer, which is not downloaded again."""
+        chain.wait_for_turn = self._wait_for_turn
+        host.on_fact(BeginsLater, self._on_gap)
+        host.on_fact(NewBlock, self._on_block)
+        host.on_fact(NewFinal, lambda _fact: self._finalised.set())
+
+    @property
+    def _slot(self) -> int:
+        return self._participant.slot_at(self._clock.now())
+
+    def _on_gap(self, gap: BeginsLater) -> None:
+        self._log.info("chain.begins_later", peer=gap.peer, slot=gap.slot)
+        self._gap = gap
+        self._stirred.set()
+
+    def _on_block(self, block: NewBlock) -> None:
+        self._has_replayed = block.slot < self._slot - self._epoch_slots
+        if self._has_replayed:
+            self._replay = self._replay or Progress(block.slot)
+            self._replay.advance(block.slot)
+        else:
+            self._replay = None
+
+    async def _wait_for_turn(self, slot: int | None) -> None:
+        """Delay executing a block, or rebuilding the accounts (None), while a checkpoint may replace that work."""
+        is_far = slot is None or self._slot - slot > self._chain.replay_max
+        if is_far and not self._may_replay:
+            self._is_far_behind = True
+            self._stirred.set()
+        while self._wrong_chain or self.accepted.is_set() or (is_far and not self._may_replay):  # noqa: ASYNC110
+            await trio.sleep(0.2)
+
+    # ------------------------------------------------------------------ the report
+
+    def problem(self) -> OwnProblem | None:
+        """Return how far this node has caught up, or why it cannot. Return None if it follows the chain."""
+        is_advancing = (
+            self._has_replayed and self._replay is not None and self._replay.idle_s < min(60, 5 * self._slot_s)
+        )
+        if self._wrong_chain or (self._problem and not is_advancing):
+            return self._wrong_chain or self._problem
+        if self._chain.lacks_state:
+            return _catching_up("by rebuilding its account state")
+        if not self._participant.is_syncing:
+            return None
+        slot = self._participant.head().slot
+        self._replay = self._replay or Progress(slot)
+        if self._replay.idle_s < STUCK_S:
+            since = format_time(self._participant.start_of(slot))
+            return _catching_up(f"from {since}", self._replay.estimate(self._slot))
+        if not any(self._peers()):
+            return _stuck("it has no peers", "check its connection with `lucid-node doctor`")
+        cause = f"its peers have sent no block that it accepts for {span(1000 * self._replay.idle_s)}"
+        return _stuck(cause, f"update it and its network file, or {_LOAD}")
+
+    def _stop(self, cause: str, remedy: str) -> None:
+        if self._problem != (problem := _stuck(cause, remedy)):
+            self._log.error("chain.stuck", reason=cause, mend=remedy)
+        self._problem = problem
+
+    # ------------------------------------------------------------------ the trusted block
+
+    async def track_finality(self) -> None:
+        """Stop on a chain without the invitation's block. Otherwise keep the trusted block recent."""
+        while True:
+            self._finalised = trio.Event()
+            trusted = read_trusted_block(self._home, self._network)
+            final = self._participant.final
+            self._wrong_chain = None
+            if trusted is not None and not trusted.voters and self._contradicts(trusted):
+                cause = f"its chain does not contain block {trusted.block.hex()}, which its invitation names"
+                self._wrong_chain = _stuck(cause, f"{_INVITE}, or {_LOAD}")
+            elif not self._is_lagging and final.hour >= (trusted.epoch if trusted else 0) + SNAPSHOT_EPOCHS:
+                with reporting_failure(self._home.path, "final-block", "the last final block cannot be saved"):
+                    await trio.to_thread.run_sync(write_trusted_block, self._home, self._network, self._position())
+            with trio.move_on_after(self._slot_s if self._wrong_chain else math.inf):
+                await self._finalised.wait()
+
+    def _contradicts(self, trusted: TrustedBlock) -> bool:
+        past = self._participant.finalised.past
+        if past.height < trusted.height:
+            return self._participant.final.hour >= trusted.epoch
+        return (name := past.at(trusted.height)) is not None and not trusted.matches(name)
+
+    @property
+    def _is_lagging(self) -> bool:
+        return self._slot // self._epoch_slots > self._participant.final.hour + STALLED_EPOCHS
+
+    @property
+    def _is_cut_off(self) -> bool:
+        """Whether a peer has shown that the chain continues with blocks that no peer could send."""
+        gap = self._gap
+        if gap is None or gap.slot < self._participant.final.hour * self._epoch_slots:
+            return False
+        return self._is_lagging and gap.peer in self._peers()
+
+    # ------------------------------------------------------------------ fetching a checkpoint
+
+    async def run(self) -> None:
+        """Look for a checkpoint whenever one is needed, until one is accepted."""
+        if failure := load_failures(self._home.path).get(INSTALLATION):
+            self._stop(failure, "check its disk and memory; it tries again by itself")
+            await trio.sleep(5 * self._slot_s)
+            clear_failure(self._home.path, INSTALLATION)
+        while True:
+            self._problem = None
+            await self._stirred.wait()
+            self._stirred = trio.Event()
+            delays = RetryDelays(min(5, self._slot_s), 2 * self._slot_s)
+            while self._is_far_behind or self._is_cut_off or self._chain.lacks_state:
+                try:
+                    await self._attempt()
+                except OSError as error:
+                    self._may_replay = True
+                    self._stop(f"it cannot store a checkpoint ({reason(error)})", "check its disk and free some space")
+                if self.accepted.is_set():
+                    return
+                await trio.sleep(delays.next())
+            discard_download(self._home)
+
+    async def _attempt(self) -> None:
+        trusted = read_trusted_block(self._home, self._network)
+        if self._problem is None and not self._may_replay:
+            self._problem = _catching_up("by asking its peers for a checkpoint")
+            with trio.move_on_after(min(60, 5 * self._slot_s)):
+                while len([*self._peers()]) < (1 if trusted else COMPARED_PEERS):  # noqa: ASYNC110
+                    await trio.sleep(0.2)
+        positions = await self._positions()
+        if self._has_conflict and not positions:  # silence does not resolve it
+            return
+        own = self._position()
+        references = [*dict.fromkeys(positions.values())] if trusted is None else [trusted]
+        if trusted is not None and own.height >= trusted.height:
+            references = [own]
+        dissenters = [peer for peer in positions if await self._dissents(peer, positions[peer], references)]
+        agreeing = {peer: at for peer, at in positions.items() if peer not in dissenters}
+        self._has_conflict = bool(dissenters) and (trusted is None or not agreeing)
+        if self._has_conflict:
+            self._report_conflict(dissenters[0], trusted and references[0])
+        else:  # blocks of another chain cannot attach to this node's own final block
+            await self._seek(agreeing, references, is_contested=bool(dissenters) and references != [own])
+
+    async def _seek(
+        self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], *, is_contested: bool
+    ) -> None:
+        """Fetch a checkpoint from one of these peers, or else let the replay go on."""
+        lowest = self._lowest_useful_height()
+        sources = [peer for peer, at in agreeing.items() if at.height >= lowest and self.uses_checkpoints]
+        outcomes = await self._try_sources(sources, [*agreeing], lowest, references)
+        if Outcome.DONE in outcomes:
+            return
+        self._may_replay = not is_contested and Outcome.CONFLICT not in outcomes
+        self._is_far_behind = (
+            not self._may_replay or self._slot - self._participant.head().slot > self._chain.replay_max
+        )
+        if not outcomes:
+            self._report_waiting(has_sources=bool(sources))
+
+    async def _positions(self) -> Mapping[NodeId, TrustedBlock]:
+        """Return the last final blocks of some peers that have one."""
+        positions = {}
+
+        async def ask(peer: NodeId) -> None:
+            position = await ask_peer(self._swarm, peer, SyncRequest(Wanted.POSITION), TrustedBlock)
+            if position is not None and position.height:
+                positions[peer] = position
+
+        peers = [*self._peers()]
+        self._invalid = {peer: digest for peer, digest in self._invalid.items() if peer in peers}
+        peers = random.SystemRandom().sample(peers, min(len(peers), ASKED_PEERS))
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(ask, peer)
+        return {peer: positions[peer] for peer in peers if peer in positions}
+
+    async def _dissents(self, peer: NodeId, position: TrustedBlock, references: Iterable[TrustedBlock]) -> bool:
+        """Return whether a peer says that it has another final block in the place of a reference."""
+        for reference in references:
+            if reference.height == position.height or reference.epoch == position.epoch:
+                if not reference.matches(position.block):
+                    return True
+            elif reference.height < position.height:
+                page = await ask_peer(self._swarm, peer, SyncRequest(Wanted.HEADERS, reference.height, 1), HeaderPage)
+                if page and page.headers and not reference.matches(block_id(page.headers[0], self._network)):
+                    return True
+        return False
+
+    def _lowest_useful_height(self) -> float:
+        height = self._participant.finalised.past.height
+        if self._chain.lacks_state:  # a peer keeps a file for up to five snapshots
+            return max(1, height - 5 * SNAPSHOT_EPOCHS * self._epoch_slots)
+        return height + (1 if self._is_cut_off else self._chain.replay_max)
+
+    async def _try_sources(
+        self, sources: Sequence[NodeId], peers: Sequence[NodeId], lowest: float, references: Sequence[TrustedBlock]
+    ) -> set[Outcome]:
+        """Try the checkpoints of these peers in turn, starting with the one that is partly here."""
+        outcomes = set()
+        for peer, offer in await self._offers(sources):
+            if offer.height < lowest or not self._can_continue_from(offer.height):
+                continue
+            outcome = Outcome.INVALID
+            if offer.size > FILE_BYTES_MAX:
+                self._stop(f"the checkpoint of {peer.hex()[:8]} exceeds {size(FILE_BYTES_MAX)}", "update it")
+            elif self._invalid.get(peer) != offer.digest:
+                outcome = await self._fetch(peer, offer, peers, references)
+            outcomes.add(outcome)
+            if outcome is Outcome.DONE:
+                break
+        return outcomes
+
+    async def _offers(self, sources: Sequence[NodeId]) -> list[tuple[NodeId, CheckpointOffer]]:
+        """Return the first offer, or all up to the one that continues a download. Each costs its peer some work."""
+        offers = []
+        for peer in sources:
+            if (offer := await ask_peer(self._swarm, peer, SyncRequest(Wanted.OFFER), CheckpointOffer)) is not None:
+                offers.append((peer, offer))
+                if download_path(self._home, offer).exists() or not self._home.checkpoint_download.exists():
+                    break
+        return offers[::-1]
+
+    def _can_continue_from(self, height: int) -> bool:
+        """Return whether this node has its final blocks above a height, so that a checkpoint there undoes none."""
+        past = self._participant.finalised.past
+        names = (past.at(above) for above in range(height + 1, past.height + 1))
+        return all(name is not None and replayable(self._participant.block(name)) for name in names)
+
+    async def _fetch(
+        self, peer: NodeId, offer: CheckpointOffer, peers: Sequence[NodeId], references: Sequence[TrustedBlock]
+    ) -> Outcome:
+        self._may_replay = False
+        self._log.info("checkpoint.fetching", peer=peer, height=offer.height, bytes=offer.size)
+        is_resumed = download_path(self._home, offer).exists()
+        progress: Progress | None = None
+
+        def report(done: int) -> None:
+            nonlocal progress
+            progress = progress or Progress(done)
+            progress.advance(done)
+            how = f"by fetching a checkpoint of {size(offer.size)}"
+            self._problem = _catching_up(how, progress.estimate(offer.size, start=0))
+
+        if not await download(self._home, self._swarm, peer, offer, report):
+            self._stop(f"{peer.hex()[:8]} stopped sending its checkpoint", "keep it running, since it tries again")
+            return Outcome.FAILED
+        if self._problem is None or self._problem["cause"] != "stuck":
+            self._problem = _catching_up("by verifying a checkpoint")
+        own = self._position()
+        trusted = [block for block in dict.fromkeys([own, *references]) if block.height]
+        outcome, cause = await verify_download(
+            self._home, self._swarm, [*dict.fromkeys([peer, *peers])], offer, trusted
+        )
+        if outcome is Outcome.DONE and references == [own] and not self._chain.lacks_state:
+            await self.before_gap()
+        if outcome is not Outcome.DONE:
+            if outcome is Outcome.INVALID:
+                if not is_resumed:  # otherwise this node's disk or another peer may be at fault
+                    self._invalid[peer] = offer.digest
+                discard_download(self._home)
+            remedy = _LOAD if own.height else f"{_INVITE}, or {_LOAD}"
+            self._stop(f"it cannot accept the checkpoint of {peer.hex()[:8]} ({cause})", remedy)
+        elif own != self._position():  # the next attempt compares the newer final block
+            return Outcome.UNLINKED
+        else:
+            download_path(self._home, offer).replace(self._home.accepted_checkpoint)
+            self.accepted.set()
+            self._log.info("checkpoint.accepted", height=offer.height, peers=len(peers))
+            discard_download(self._home)
+        return outcome
+
+    def _report_conflict(self, peer: NodeId, trusted: TrustedBlock | None) -> None:
+        self._may_replay = False
+        if trusted is None:
+            self._stop(f"its peers have conflicting final blocks ({peer.hex()[:8]} differs from another)", _INVITE)
+        elif trusted.voters:
+            self._stop("its peers' chain does not contain its own last final block", _LOAD)
+        else:
+            self._stop(f"its peers' chain lacks block {trusted.block.hex()}, which its invitation names", _INVITE)
+
+    def _report_waiting(self, *, has_sources: bool) -> None:
+        if self._chain.lacks_state and not self._chain.can_rebuild:
+            cause = "it has lost its account state"
+        elif self._is_cut_off:
+            cause = "its peers have pruned the blocks that it needs"
+        elif not self._may_replay:
+            cause = "some of its peers have a conflicting chain"
+        else:
+            self._problem = None
+            return
+        if not self.uses_checkpoints:
+            self._stop(f"{cause}, and chain.replay_max is 0", f"remove that setting, or {_LOAD}")
+        elif has_sources:
+            self._stop(f"{cause}, and no peer has a checkpoint ready", f"wait for their next one, or {_LOAD}")
+        else:
+            self._stop(f"{cause}, and no connected peer serves checkpoints", f"ask a member to update, or {_LOAD}")
+
+
+def _catching_up(how: str, estimate: tuple[int, int | None] | None = None) -> OwnProblem:
+    detail = "" if estimate is None else f" ({describe_progress(*estimate)})"
+    message = f"this node is behind, and is catching up {how}{detail}: keep it running"
+    if estimate is None:
+        return {"cause": "behind", "message": message}
+    return {"cause": "behind", "message": message, "percent": estimate[0], "left_s": estimate[1]}
+
+
+def _stuck(cause: str, remedy: str) -> OwnProblem:
+    return {"cause": "stuck", "message": f"this node cannot catch up, because {cause}: {remedy}"}
