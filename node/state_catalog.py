@@ -41,6 +41,7 @@ from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES
 from node.sharing.policies.policy_file import SAVED_POLICY
 from node.sharing.reconnect_grants import GRANT
+from node.store.repair_history import REPAIRS
 from node.transport_setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.wallet.eras import VOTING_KEYS
@@ -86,6 +87,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     RECEIPT,
     RECEIVED_BATCH,
     REPLICA_LOCATION,
+    REPAIRS,
     SEARCH_REVISION,
     SAVED_POLICY,
     SEND_PROBLEM,

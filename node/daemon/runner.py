@@ -232,7 +232,9 @@ class _RestartLoop:
                 nursery.start_soon(self._renew_for_checkpoint, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
-            if isinstance(daemon.host.handling, Received) and not self._repair.damage:
+            if self._repair.damage:  # it may also have caused the earlier failures
+                self._refused.clear()
+            elif isinstance(daemon.host.handling, Received):
                 self._refused = {daemon.host.handling.peer: None, **self._refused}
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()

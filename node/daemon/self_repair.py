@@ -226,18 +226,20 @@ class SelfRepair:
             if is_log_damaged:
                 await self._accept_damaged_log()
             has_chain = await self._salvage_chain()
-            is_whole = not is_log_damaged and (has_chain or not home.network.exists())
-            aside = LAST if is_whole else UNSALVAGED
+            loses_chain = home.network.exists() and not has_chain
+            may_hold_more = loses_chain or is_log_damaged
+            aside = UNSALVAGED if may_hold_more and not (home.store / UNSALVAGED).exists() else LAST
             await trio.to_thread.run_sync(lambda: replace_database(home.store, aside, by_successor=has_chain))
         if has_chain:
             await self._inspect(is_complete=True)  # lists the lost blocks
-        if not is_log_damaged:
-            return f"the node rebuilds it from the redo log, and you need do nothing. The old file is kept as {aside}"
-        await self._rewrite_log()
-        return (
-            "the node has rebuilt it from the redo log, which was damaged too, so records may be missing. "
-            f"A voter votes again once the others confirm its chain. The old file is kept as {aside}"
-        )
+        outcome = [f"the node rebuilds it from the redo log, and keeps the old file as {aside}"]
+        if loses_chain:
+            outcome.append("It fetches the chain again, for which another member must be online")
+        if is_log_damaged:
+            await self._rewrite_log()
+            outcome.append("The redo log was damaged too, so records may be missing")
+            outcome.append("If this node is a voter, `lucid-node status` shows what it needs to vote again")
+        return ". ".join(outcome)
 
     async def _salvage_chain(self) -> bool:
         """Copy the chain for the new store. The last attempt of a day does not, in case the damage is in the copy."""

@@ -24,7 +24,7 @@ from pipeline.programs import enter
 
 LAST: Final = f"{DATA}.damaged-last"
 UNSALVAGED: Final = f"{DATA}.damaged-unsalvaged"
-"""The names under which a file is set aside. The second is for one that may hold more than its replacement."""
+"""The names under which a file is set aside. The second keeps the first that held more than its replacement."""
 _TABLES: Final = ("branches", "chain", "credits", "handovers", "heights", "proof", "snapshot")
 _BATCH_ROWS: Final = 256
 

@@ -128,7 +128,7 @@ def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:
     hall = Hall()
     for slot, account in enumerate((ME, address_of(SECRETS[3]), ME), 1):
         hall.earn(slot, account, 5)
-    rows.commit(hall.evm._rows.rows.items())  # type: ignore[attr-defined]
+    rows.commit(hall.evm._rows._rows.rows.items())  # type: ignore[attr-defined]
     evm = Evm(rows, SPEC)
     height = evm.header(evm.head).block_number
     known = accounts_in(evm, 0, height)[0]
