@@ -93,6 +93,7 @@ COSTLY_FILES: Final = (
     "tests/node/chain/test_governance_api.py",
     "tests/node/chain/test_outbox.py",
     "tests/node/chain/test_proposal_effect.py",
+    "tests/node/daemon/test_self_repair.py",
     "tests/node/daemon/test_standalone.py",
     "tests/node/damage/test_sweep.py",
     "tests/node/network_spec/test_amendments.py",

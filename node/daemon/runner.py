@@ -57,7 +57,6 @@ from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.policies.policy_file import enclose_saved_policies
-from node.store.damage import report_damage
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets
@@ -144,12 +143,15 @@ class _RestartLoop:
             "store or tor", partial(self._repair.run, self._run), self._reloader.may_retry
         )
 
-    async def _pause(self, seconds: float) -> None:
-        """Wait without a daemon. The process keeps running, because it sends the alerts."""
+    async def _pause(self, is_over: Callable[[], bool]) -> None:
+        """Wait without a daemon, but with tor if the alerts need it."""
         self._notify_ready()
         self._shutdown = trio.CancelScope()
-        with trio.move_on_after(seconds):
-            await stop_on_signal(trio.CancelScope(), self._shutdown, self._log)
+        async with open_standalone_tor(self._home, self._config, self._log), trio.open_nursery() as nursery:
+            nursery.start_soon(stop_on_signal, nursery.cancel_scope, self._shutdown, self._log)
+            while not is_over():  # noqa: ASYNC110 - it depends on files and on the wall clock
+                await trio.sleep(JOIN_POLL_S)
+            nursery.cancel_scope.cancel()
 
     async def _run(self) -> None:
         """Run until a signal or a restart. Raise failures of the store or tor, and errors that stop the first start."""
@@ -231,6 +233,10 @@ class _RestartLoop:
                 nursery.start_soon(self._renew_for_next_books, daemon)
                 nursery.start_soon(self._renew_for_checkpoint, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
+        except* MalformedError:
+            if not isinstance(daemon.host.handling, Received):  # no peer may cause a repair
+                self._repair.suspect_row()
+            raise
         finally:
             if self._repair.damage:  # it may also have caused the earlier failures
                 self._refused.clear()
@@ -304,8 +310,9 @@ class _RestartLoop:
             daemon = await build(
                 opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion
             )
-        except MalformedError as error:  # nothing but the store's rows has been decoded
-            raise report_damage(self._home.store, f"a row cannot be decoded: {error}") from error
+        except MalformedError:  # nothing but the store's rows has been decoded
+            self._repair.suspect_row()
+            raise
         self._register_calls(daemon)
         self._repair.blocks = None if daemon.chain is None else daemon.chain.participant.stored_blocks
         for peer in self._refused:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.alerts import Alert, Severity, queue_alert
+from node.alerts import Alert, Severity, load_alerts, queue_alert
 from node.appliance.notify import extend
 from node.console import format_count, format_time
 from node.exits import CommandError, UnavailableError
@@ -49,6 +49,8 @@ SMALL_STORE_BYTES: Final = 16 << 20
 """Up to this size, the whole store is inspected before each start. Of a larger one, only the voting record is."""
 INSPECTION_INTERVAL_S: Final = 3_600.0
 POLL_S: Final = 10.0
+_ALERT_WAIT_S: Final = 120.0
+"""How long a node that cannot start waits for its alert to be sent."""
 _IDLE_FACTOR: Final = 10_000
 _SUSPECT_FACTOR: Final = 100
 """The pause after an inspection as a multiple of its duration: normally, and when a task has failed since."""
@@ -58,14 +60,14 @@ _BLOCKS: Final = "blocks"
 
 
 class SelfRepair:
-    """The loop that stops the node for a repair. `pause` waits for some seconds, unless the node is told to stop."""
+    """The loop that stops the node for a repair. `pause` waits for a condition, unless the node is told to stop."""
 
     def __init__(
         self,
         home: Home,
         log: EventLog,
         supervision: TaskSupervisor,
-        pause: Callable[[float], Awaitable[None]],
+        pause: Callable[[Callable[[], bool]], Awaitable[None]],
         is_stopping: Callable[[], bool],
     ) -> None:
         self._home = home
@@ -88,12 +90,12 @@ class SelfRepair:
         if (module := take_crash(home.store)) is not None and free_bytes(home.store):
             self.damage[home.chain if module == "chainrows" else home.store] = CRASHED
         with listening_for_damage(self._on_damage), recording_crashes(home.store):
-            while True:
+            while not self._is_stopping():
                 await self._inspect(is_complete=_size(home.store) <= SMALL_STORE_BYTES)
                 await self._repair_all()
                 if not self._is_stopping():
                     await self._run_until_damaged(work)
-                if not self.damage or self._is_stopping():
+                if not self.damage:
                     return
 
     async def _run_until_damaged(self, work: Callable[[], Awaitable[None]]) -> None:
@@ -110,6 +112,11 @@ class SelfRepair:
                 raise group.exceptions[0] from group.exceptions[0].__cause__
         finally:
             self.blocks = None
+
+    def suspect_row(self) -> None:
+        """Rebuild the store because a row cannot be decoded. If that was done today, the cause is something else."""
+        if not self._repairs_today(self._home.store):
+            self._on_damage(DatabaseDamagedError(self._home.store, "a row cannot be decoded"))
 
     def _on_damage(self, error: DatabaseDamagedError) -> None:
         if error.folder in (self._home.store, self._home.chain):
@@ -196,12 +203,12 @@ class SelfRepair:
         return [time_ms for time_ms, part in self._repairs if part == path.name and abs(wall_ms() - time_ms) < DAY_MS]
 
     async def _wait_for_turn(self, path: Path) -> None:
-        while len(times := self._repairs_today(path)) >= REBUILDS_MAX and not self._is_stopping():
+        if len(times := self._repairs_today(path)) >= REBUILDS_MAX:
             self._report_stop(
                 f"{path} is damaged again after {len(times)} repairs in a day, so the node waits until "
                 f"{format_time(times[-REBUILDS_MAX] + DAY_MS)}: replace the disk, which is probably failing"
             )
-            await self._pause(POLL_S)
+            await self._pause(lambda: len(self._repairs_today(path)) < REBUILDS_MAX)
 
     async def _reset_chain(self) -> str:
         chain = self._home.chain
@@ -266,7 +273,8 @@ class SelfRepair:
             )
             del self.damage[home.store]  # the next attempt may find another store
             if self._report_stop(message):
-                await trio.sleep(POLL_S)  # for the alert to be sent before the process exits
+                with trio.move_on_after(_ALERT_WAIT_S):
+                    await self._pause(lambda: not load_alerts(home, "json"))
             raise UnavailableError(message)
 
     def _record(self, part: str, message: str) -> None:

@@ -69,6 +69,7 @@ def _ended_period() -> Hall:
     hall = Hall()
     hall.earn(1, ME, 50)
     usual = hall.head
+    hall.evm._rows = hall.evm._rows._rows  # the made-up rows below do not match their headers
     layer = UncommittedRows(hall.evm._rows)
     vm: Any = hall.evm._child_vm(
         layer, usual, timestamp=SPEC.began_s + SPEC.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)

@@ -41,6 +41,7 @@ from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution import index
+from node.chain.execution.accounts import NO_NODES
 from node.chain.execution.checked_rows import CheckedRows
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainSpec, GenesisAccount, allocation
 from node.chain.execution.index import EmittedLog, TransactionLocation, TransactionReceipt
@@ -317,8 +318,15 @@ class Evm:
         return None if block is None else rlp.decode(block, PragueBlock)
 
     def node(self, name: bytes) -> bytes | None:
-        """Return a raw row, such as a trie node by its hash."""
+        """Return a raw row, or None."""
         return self._rows.get(name)
+
+    def trie_node(self, name: bytes) -> bytes:
+        """Return a trie node. A missing one raises one of MISSING_STATE: it must not pass for an empty subtree."""
+        node: bytes | None = rlp.encode(b"") if name == NO_NODES else self._rows.get(name)
+        if node is None:
+            raise EVMMissingData(name)
+        return node
 
     def has_anchors(self, name: Digest) -> bool:
         """Return whether a payload opened, advanced or closed any session."""

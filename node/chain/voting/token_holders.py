@@ -153,7 +153,7 @@ def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
     """Return the value under a key in a state trie, or b"" if it is absent (yellow paper, appendix D)."""
     way = keccak256(key).hex()
     at = 0
-    node = _node(evm.node(root) or _NOTHING)
+    node = _node(evm.trie_node(root))
     while node:
         if len(node) == _BRANCH:
             below = node[int(way[at], 16)]
@@ -169,7 +169,7 @@ def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
                 return bytes(below)
         if not below:
             break  # an empty branch, which LMDB would refuse as a key
-        node = below if isinstance(below, list) else _node(evm.node(below) or _NOTHING)
+        node = below if isinstance(below, list) else _node(evm.trie_node(below))
     return b""
 
 

@@ -18,7 +18,7 @@ from node.chain import oracle_updates
 from node.chain.contract_calls import Order
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import read, sign
-from node.chain.executor import PayloadRefusedError
+from node.chain.executor import PayloadRefusedError, WorkerCrashedError
 from node.chain.follower import TOPIC, Chain
 from node.log import EventLog
 from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
@@ -102,6 +102,14 @@ async def test_payload_with_known_parent_is_accepted_or_rejected_at_once(harness
     harness.refuses = True
     assert (await harness.asked())[1:] == [PayloadJudged(7, False)]
     assert harness.replayed == []
+
+
+async def test_crashing_worker_gives_no_verdict(harness):
+    async def crash(*_):
+        raise WorkerCrashedError("killed")
+
+    harness.validate = crash
+    assert await harness.asked() == [PayloadJudged(7, None)]
 
 
 async def test_lost_parent_is_reexecuted_from_stored_blocks(harness: FollowerHarness) -> None:

@@ -52,7 +52,7 @@ def home(tmp_path, monkeypatch):
     return home
 
 
-async def run(home, first=None, pause=None):
+async def run(home, first=None, pause=lambda _is_over: trio.lowlevel.checkpoint()):
     """Run the loop around work that reads the store, and return its rows. `first` is called at the first start."""
     log = EventLog(out=io.StringIO())
     calls = [first] if first else []
@@ -150,9 +150,11 @@ async def test_attempts_and_copies_are_bounded_and_the_disk_is_blamed(home, monk
         (home.chain / DATA).write_bytes(b"damaged")
         raise report_damage(home.chain, "a test")
 
-    async def pause(_seconds):
+    async def pause(is_over):
+        assert not is_over()
         assert "replace the disk" in load_failures(home.path)["repair"]
         monkeypatch.setattr(self_repair, "wall_ms", lambda: wall_ms() + DAY_MS)
+        assert is_over()
 
     for _ in range(REBUILDS_MAX):
         assert describe_failing_disk(home.path, wall_ms()) is None
