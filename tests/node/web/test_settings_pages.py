@@ -250,6 +250,14 @@ async def test_no_setting_may_point_into_the_data_directory(ann: Operator) -> No
         assert getattr(ann.home.config(), key) == ""
 
 
+async def test_replica_directory_must_exist_outside_the_data_directory(ann, tmp_path_factory):
+    disk = tmp_path_factory.mktemp("disk")
+    for folder, refusal in ((disk / "absent", "existing directory"), (ann.home.path, "inside Lucid's own folder")):
+        assert refusal in (await ann.post("/settings", {"section": "store", "replicas_at": str(folder)}))[1]
+    assert (await ann.post("/settings", {"section": "store", "replicas_at": str(disk)}))[0] == 303
+    assert ann.home.config().replicas_at == str(disk)
+
+
 async def test_log_has_the_new_values_of_settings_but_no_secret(ann: Operator, tmp_path: Path) -> None:
     sent = {"alerts_file": str(tmp_path / "alerts.log"), "alerts_webhook": f"http://{'a' * 56}.onion/secret"}
     assert (await ann.post("/settings", {"section": "alerts"} | sent))[0] == 303
