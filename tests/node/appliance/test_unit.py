@@ -176,6 +176,22 @@ def test_symlinked_chunks_disk_counts_as_part_of_the_data_directory(tmp_path: Pa
     assert describe_service(home, None, closed=False).parts == (Path("/mnt/large/chunks"),)
 
 
+@pytest.mark.parametrize(
+    ("directory", "granted"), [("/media/pi/usb/lucid", "/media/pi/usb"), ("/srv/replicas", "/srv/replicas")]
+)
+@pytest.mark.parametrize("is_linked", [False, True])
+def test_replica_disk_is_writable_but_not_required(tmp_path: Path, directory, granted, is_linked) -> None:
+    home = Home(tmp_path / "home")
+    home.create()
+    assert describe_service(home, None, closed=False).writes == ()
+    if is_linked:
+        home.replicas.symlink_to(directory)
+    else:
+        home.write_settings({"replicas_at": directory})
+    service = describe_service(home, None, closed=False)
+    assert (service.writes, service.parts) == ((Path(granted),), ())
+
+
 def test_path_that_a_unit_cannot_express_is_rejected() -> None:
     for name in ("a\nExecStart=/bin/false", "a\tb", "a\x7f", "\udcff"):
         with pytest.raises(UsageError, match="a systemd unit cannot hold"):

@@ -44,6 +44,28 @@ async def test_count_survives_a_stop_and_a_crash(tmp_path, autojump_clock):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.parametrize(("bytes_per_minute", "saves"), [(3_000, 3), (5_000_000, 13)])
+async def test_count_is_saved_hourly_or_after_much_traffic(
+    tmp_path, autojump_clock, monkeypatch, bytes_per_minute, saves
+):
+    async def inline(function, *arguments):  # the virtual clock would run on during a thread
+        function(*arguments)
+
+    written = []
+    monkeypatch.setattr("trio.to_thread.run_sync", inline)
+    monkeypatch.setattr("pipeline.durable.replace", lambda _file, data: written.append(data))
+    line = Line(tmp_path / "traffic")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(line.meter.run)
+        await trio.sleep(1)
+        for minute in range(120):
+            line.carried = (minute * bytes_per_minute, 0)
+            await trio.sleep(60)
+        nursery.cancel_scope.cancel()
+    assert len(written) == saves
+    assert written[-1] == f"2027-12 {119 * bytes_per_minute} 0\n".encode()
+
+
 def test_limit_sheds_in_two_steps_and_ends_with_the_month(tmp_path):
     line = Line(tmp_path / "traffic", limit=1000, steady=400)
     levels = []

@@ -34,7 +34,7 @@ class RecordingHost:
 
 
 async def timed_fetch(
-    monkeypatch: pytest.MonkeyPatch, folder: Path, pauses: list[tuple[float, int]]
+    monkeypatch: pytest.MonkeyPatch, folder: Path, pauses: list[tuple[float, int]], mbit_per_s: int = 0
 ) -> tuple[float, Fetched]:
     """Fetch from a peer that follows `pauses`, as (seconds to wait, bytes to send). Return the duration and result."""
 
@@ -54,7 +54,9 @@ async def timed_fetch(
     host, began = RecordingHost(), trio.current_time()
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))
     files = ReplicaFiles(folder)
-    custodian = Custodian(cast("Host", host), cast("Inventory", None), swarm, files, lambda *_: None)
+    custodian = Custodian(
+        cast("Host", host), cast("Inventory", None), swarm, files, lambda *_: None, mbit_per_s=mbit_per_s
+    )
     async with trio.open_nursery() as nursery:
         await nursery.start(custodian.run)
         until = Millis(host.clock.now() + 7_200_000)
@@ -89,6 +91,11 @@ async def test_stalled_fetch_times_out_early_and_slow_fetch_runs_to_deadline(
     took, answer = await timed_fetch(monkeypatch, tmp_path, pauses)
     assert least <= took <= most
     assert answer.ref == 1
+
+
+async def test_fetch_keeps_to_the_rate_limit(monkeypatch, tmp_path, autojump_clock) -> None:
+    took, _ = await timed_fetch(monkeypatch, tmp_path, [(0, 125_000)] * 10, mbit_per_s=1)
+    assert took == pytest.approx(10, abs=0.1)
 
 
 async def test_discard_after_shutdown_is_ignored_and_left_to_the_sweep(tmp_path: Path) -> None:
