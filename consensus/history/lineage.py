@@ -60,12 +60,14 @@ def check_lineage(
             break
         ancestor, height = header.parent, height - 1
     recent = offered.state.checkpoint.points
-    if height == lower.height:
+    if upper.height > lower.height and upper.epoch <= lower.epoch:
+        is_linked = False  # finalising an earlier block later would undo the blocks after it
+    elif height == lower.height:
         is_linked = lower.matches(ancestor)
     elif 0 <= (age := checkpoint.epoch - trusted.epoch) < len(recent):
         is_linked = trusted.matches(recent[-1 - age])
     elif is_newer and trusted.voters:
-        is_linked = age > 0 and _is_signed_by_voters(offered, trusted)
+        is_linked = _is_signed_by_voters(offered, trusted)
     else:
         raise UnlinkedHistoryError(f"the headers between blocks {lower.height} and {upper.height} are missing")
     if not is_linked:

@@ -191,6 +191,7 @@ class VoterApi:
             raise UnavailableError(problem["message"])
         signatory = self._participant.signatory
         if signatory is not None and signatory.unconfirmed(self._participant.next()[0]):
+            self._context.opened.home.trusted_block.unlink(missing_ok=True)  # the operator trusts this branch instead
             signatory.trusts_branch = True
             self._context.log.warning("chain.resumed", reason="the operator ended the wait after a restore")
         return {}

@@ -23,6 +23,7 @@ from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
 from node.files.failures import clear_failure
 from node.home.data_directory import Home
+from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import former_network_file, joined_network, read_next_network
 from node.network_spec.network_file import NetworkTerms
@@ -152,6 +153,8 @@ async def _clear(home: Home, store: Store) -> None:
 
     await _for_each_row(store, PLACEMENTS, (), forget_placement)
     await trio.to_thread.run_sync(_empty, home.chain)
+    if (trusted := TRUSTED_BLOCK.read(home.trusted_block)) and trusted.block.voters:  # not the new invitation's
+        home.trusted_block.unlink()
     for activity in ("checkpoint", "final-block"):
         clear_failure(home.path, activity)
     for file in (home.leaving, home.provisional, home.offered_checkpoint, home.accepted_checkpoint):

@@ -69,6 +69,13 @@ def test_history_signed_with_former_keys_is_refused_with_and_without_headers(hon
         check_lineage(NETWORK, offered, newest, forged.headers(newest.height, offered.state.height))
 
 
+def test_earlier_block_cannot_become_final_in_a_later_epoch(honest):
+    offered = honest.checkpoint
+    trusted = replace(honest.finals[-1], epoch=offered.point.hour - 1)
+    with pytest.raises(ConflictingHistoryError):
+        check_lineage(NETWORK, offered, trusted, honest.headers(trusted.height, offered.state.height))
+
+
 def test_old_invitation_needs_every_header(honest):
     invited = replace(honest.finals[8], voters=b"")
     headers = honest.headers(invited.height, honest.checkpoint.state.height)

@@ -9,7 +9,7 @@ from typing import Any, Final
 from consensus.blocks.actions import Keep
 from consensus.encoding import decode
 from consensus.history.ancestry import key_of
-from consensus.history.handover_log import HAND_OVERS
+from consensus.history.checkpoint_sync import replaced_tables
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
 from node.log import EventLog
@@ -56,9 +56,10 @@ async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
         await store_rows(store, height, [Keep(table, (key,), value) for table, key, value in rows])
         log.info("checkpoint.installed", height=height)
         clear_failure(home.path, INSTALLATION)
+        home.accepted_checkpoint.replace(home.offered_checkpoint)  # this node cannot serve the blocks before it
     elif outcome is Outcome.FAILED:  # a file that has become invalid is only fetched again
         report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.decode()}")
-    home.accepted_checkpoint.unlink()
+    home.accepted_checkpoint.unlink(missing_ok=True)
 
 
 async def has_reached(store: Store, height: int) -> bool:
@@ -70,11 +71,6 @@ async def has_reached(store: Store, height: int) -> bool:
 async def store_rows(store: Store, height: int, rows: Sequence[Keep]) -> None:
     """Replace the consensus state with a checkpoint's. The signing journal stays, and so do any later blocks."""
     new = {(row.table, row.key) for row in rows}
-    replaced = () if await has_reached(store, height) else ("branches", HAND_OVERS)
-    gone = [
-        Delete(table, key)
-        for table in ("credits", *replaced)
-        async for key, _ in store.scan(table)
-        if (table, key) not in new
-    ]
+    replaced = replaced_tables(has_reached=await has_reached(store, height))
+    gone = [Delete(table, key) for table in replaced async for key, _ in store.scan(table) if (table, key) not in new]
     await store.commit([*gone, *(Put(row.table, row.key, row.value or b"") for row in rows)])

@@ -63,7 +63,7 @@ class SyncServer:
         self._next_send = -math.inf
         self._last_piece = -math.inf
         self._offer: CheckpointOffer | None = None
-        self._attempted_epoch = -1
+        self._next_attempt = -math.inf
         self._wanted = trio.Event()
         self._prepared = trio.Event()
         self._position: TrustedBlock | None = None
@@ -80,32 +80,30 @@ class SyncServer:
         while True:
             with trio.move_on_after(UNUSED_S):
                 await self._wanted.wait()
-            if not self._wanted.is_set():
+            if self._wanted.is_set():
+                if self._is_outdated():
+                    await self._prepare()
+            elif self._store.peek(PROOF, (LAST,)) is not None:  # it can be written again
                 self._offer = None
                 self._home.offered_checkpoint.unlink(missing_ok=True)
-            elif self._is_outdated():
-                await self._prepare()
             self._prepared.set()
             self._wanted, self._prepared = trio.Event(), trio.Event()
 
     def _is_outdated(self) -> bool:
         """Return whether to write a new file. One that is being downloaded stays for up to a day of mainnet."""
         snapshot = self._participant.finalised.snapshots.point
-        if snapshot is None or self._attempted_epoch == self._participant.final.hour:
+        if snapshot is None or trio.current_time() < self._next_attempt:
             return False
         if self._store.peek(PROOF, (LAST,)) is None:
-            return False
+            return self._offer is None and self._home.offered_checkpoint.exists()
         is_in_use = trio.current_time() < self._last_piece + self._epoch_s
         return self._offer is None or snapshot.hour > self._offer.epoch + (4 * SNAPSHOT_EPOCHS if is_in_use else 0)
 
     async def _prepare(self) -> None:
-        self._attempted_epoch = self._participant.final.hour
+        self._next_attempt = trio.current_time() + self._epoch_s / 4
         self._home.sync.mkdir(mode=0o700, exist_ok=True)
-        new = self._home.offered_checkpoint.with_suffix(".new")
-        new.unlink(missing_ok=True)
-        outcome, output = await run_worker("save", self._home, new)
+        outcome, output = await run_worker("save", self._home, self._home.offered_checkpoint)
         if outcome is Outcome.DONE:
-            new.replace(self._home.offered_checkpoint)
             self._offer = unpack(CheckpointOffer, output)
         else:
             self._log.info("checkpoint.unavailable", reason=output.decode())

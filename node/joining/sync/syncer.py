@@ -149,15 +149,16 @@ class ChainSyncer:
     # ------------------------------------------------------------------ the trusted block
 
     async def track_finality(self) -> None:
-        """Stop on a chain without the invitation's block. Otherwise keep the trusted block recent."""
+        """Stop on a chain without the trusted block. Otherwise keep that block recent."""
         while True:
             self._finalised = trio.Event()
             trusted = read_trusted_block(self._home, self._network)
             final = self._participant.final
             self._wrong_chain = None
-            if trusted is not None and not trusted.voters and self._contradicts(trusted):
-                cause = f"its chain does not contain block {trusted.block.hex()}, which its invitation names"
-                self._wrong_chain = _stuck(cause, f"{_INVITE}, or {_LOAD}")
+            if trusted is not None and self._contradicts(trusted):
+                source = "was final on this node" if trusted.voters else "its invitation names"
+                cause = f"its chain does not contain block {trusted.block.hex()}, which {source}"
+                self._wrong_chain = _stuck(cause, _LOAD if trusted.voters else f"{_INVITE}, or {_LOAD}")
             elif not self._is_lagging and final.hour >= (trusted.epoch if trusted else 0) + SNAPSHOT_EPOCHS:
                 with reporting_failure(self._home.path, "final-block", "the last final block cannot be saved"):
                     await trio.to_thread.run_sync(write_trusted_block, self._home, self._network, self._position())
@@ -250,7 +251,7 @@ class ChainSyncer:
 
         async def ask(peer: NodeId) -> None:
             position = await ask_peer(self._swarm, peer, SyncRequest(Wanted.POSITION), TrustedBlock)
-            if position is not None and position.height:
+            if position is not None and position.height and len(position.block) == len(self._network):
                 positions[peer] = position
 
         peers = [*self._peers()]
@@ -267,6 +268,8 @@ class ChainSyncer:
             if reference.height == position.height or reference.epoch == position.epoch:
                 if not reference.matches(position.block):
                     return True
+            elif (reference.height < position.height) != (reference.epoch < position.epoch):
+                return True
             elif reference.height < position.height:
                 page = await ask_peer(self._swarm, peer, SyncRequest(Wanted.HEADERS, reference.height, 1), HeaderPage)
                 if page and page.headers and not reference.matches(block_id(page.headers[0], self._network)):

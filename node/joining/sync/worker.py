@@ -19,14 +19,29 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
 from node.exits import CheckFailedError, reason
 from node.home.data_directory import Home
-from node.joining.checkpoint import initialise_accounts, read_checkpoint, require_network, save_checkpoint
+from node.joining.checkpoint import (
+    NoCheckpointError,
+    initialise_accounts,
+    read_checkpoint,
+    require_network,
+    save_checkpoint,
+)
 from node.joining.sync.install import Outcome
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage
 from pipeline.programs import enter
 
 
 def _save(home: Home, file: Path) -> bytes:
-    saved = save_checkpoint(home, file)
+    """Write the newest checkpoint. While that has no proof, describe the earlier file instead."""
+    new = file.with_suffix(".new")
+    new.unlink(missing_ok=True)
+    try:
+        saved = save_checkpoint(home, new)
+        new.replace(file)
+    except NoCheckpointError:
+        if not file.exists():
+            raise
+        saved = read_checkpoint(require_network(home), file)
     digest = blake3(file.read_bytes()).digest()
     return pack(CheckpointOffer(saved.checkpoint.point.hour, saved.checkpoint.state.height, saved.size, digest))
 
@@ -61,7 +76,7 @@ def main(verb: str, root: str, file: str, *arguments: str) -> int:
     home = Home(Path(root))
     try:
         if verb == "save":
-            os.nice(10)
+            os.nice(5)
             result = _save(home, Path(file))
         else:
             result = _verify(home, Path(file), *arguments) if verb == "verify" else _unpack(home, Path(file))
