@@ -595,7 +595,7 @@ CODES: Final = {
         (
             "disk.failing",
             WARN,
-            "The disk has reported errors.",
+            "The disk has reported errors, or its data was repaired three times in seven days.",
             "Run `lucid-node backup --chunks` to another disk, then replace this one or repair it with `e2fsck`.",
         ),
         (
