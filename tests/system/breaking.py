@@ -1,4 +1,4 @@
-"""Full disks and packet loss, confined to a test's own namespaces.
+"""Disk faults and packet loss, confined to a test's own namespaces.
 
 `within_namespaces` wraps a command so that it runs in them. They have only a loopback interface, and their mounts
 vanish with the last process.
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.system.enclosed import UNSHARE
+from tests.system.waiting import wait_blocking
 
 ROOMY: Final = 4 << 30
 """The size of a disk. Only the data written to it uses memory."""
@@ -51,14 +52,14 @@ class NodeDisk:
     """A tmpfs mounted at a new directory."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self.folder = folder
         folder.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={ROOMY}", "chaos", folder], check=True)
 
     def fill(self) -> None:
         """Shrink the disk to its contents, so that it is full. Space freed later is usable."""
         while True:
-            disk = os.statvfs(self._folder)
+            disk = os.statvfs(self.folder)
             used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
             if self._resized(used):
                 return
@@ -68,9 +69,48 @@ class NodeDisk:
         assert self._resized(ROOMY)
 
     def _resized(self, size: int) -> bool:
-        command = ["mount", "-o", f"remount,size={size}", self._folder]  # fails if more than that is in use
+        command = ["mount", "-o", f"remount,size={size}", self.folder]  # fails if more than that is in use
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def remove(self) -> None:
         """Unmount the disk and discard its contents."""
-        subprocess.run(["umount", "--lazy", self._folder], check=True)
+        subprocess.run(["umount", "--lazy", self.folder], check=True)
+
+
+class RemovableDisk(NodeDisk):
+    """A disk that a node sees at `mount_point`. Its contents are always visible in `folder`."""
+
+    def __init__(self, folder: Path, mount_point: Path) -> None:
+        super().__init__(folder)
+        self.mount_point = mount_point
+        mount_point.mkdir()
+        self._plug()
+
+    def _plug(self) -> None:
+        subprocess.run(["mount", "--bind", self.folder, self.mount_point], check=True)
+
+    def _unplug(self) -> None:
+        subprocess.run(["umount", "--lazy", self.mount_point], check=True)
+
+    @contextmanager
+    def unplugged(self) -> Iterator[None]:
+        """Leave an empty mount point during the block."""
+        self._unplug()
+        try:
+            yield
+        finally:
+            self._plug()
+
+    @contextmanager
+    def read_only(self) -> Iterator[None]:
+        """Refuse writes during the block."""
+        command = ["mount", "-o", "remount,bind,ro", self.mount_point]  # fails while a file is open for writing
+        wait_blocking("a read-only disk", lambda: not subprocess.run(command, check=False).returncode)
+        try:
+            yield
+        finally:
+            subprocess.run(["mount", "-o", "remount,bind,rw", self.mount_point], check=True)
+
+    def remove(self) -> None:
+        self._unplug()
+        super().remove()

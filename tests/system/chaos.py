@@ -4,11 +4,13 @@ Four voters record, pay and vote while their processes are killed or frozen, mac
 fill up or are lost, restored nodes meet stale peers, packets are dropped, clocks jump, and updates arrive, including
 releases that crash. The seed determines the faults. In the first round and every third one, the founder is the victim
 of each fault. The run has its own namespaces, so the disk and packet faults affect only these nodes, and several runs
-can share a machine.
+can share a machine. Each node has a second disk for replicas, which goes missing, turns read-only or fills up. Bits are
+flipped and pages zeroed in replicas and databases. A daemon that crashes on them is restarted, as by systemd.
 
 Finality must continue while any one node is away. Afterwards, no sealed data may be lost; every session must verify,
 have three replicas and be final on the chain; all nodes must vote on one finalised chain that still advances; no
-transfer may have been made twice; and the LUCID supply must equal the slot rewards.
+transfer may have been made twice; and the LUCID supply must equal the slot rewards. The replica files must be intact,
+and those of a confirmed deletion gone.
 
 A step that fails does not end the run. It counts as a violation unless the error is in this program itself.
 """
@@ -17,6 +19,7 @@ import argparse
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -44,7 +47,8 @@ from node.testbed.tor_network import NoTorNetworkError, TorNetwork, TorNode, tor
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.reservations import free_port
-from tests.system.breaking import NodeDisk, lossy, namespace_error, within_namespaces
+from tests.system.breaking import NodeDisk, RemovableDisk, lossy, namespace_error, within_namespaces
+from tests.system.disk_faults import RECORDED_BYTES, DiskFaults
 from tests.system.exchanges import ROOT, CheckedDaemon, Releases
 from tests.system.homes import Homes, Reply
 from tests.system.promises import PATIENCE_S, Guarantees, run_patiently
@@ -57,7 +61,7 @@ FOUNDER_ROUNDS: Final = 3
 """In one round of this many, every fault hits the founder."""
 STALE_RESTORE: Final = "restored from stale state"
 """This fault takes each node away at some time, so the recording precedes it."""
-AWAY: Final = frozenset({"asleep", "switched off", "disk lost", STALE_RESTORE})
+AWAY: Final = frozenset({"asleep", "switched off", "disk lost", STALE_RESTORE, "bits flipped", "pages zeroed"})
 """The faults that take a node out of the vote for several epochs. It cannot record meanwhile."""
 QUICK: Final = ("slot_s=1", "hour_slots=4", "era_hours=4", "month_hours=100", "rank_ms=100", "vote_ms=650")
 """Epochs of 4 s, for runs without Tor."""
@@ -65,6 +69,8 @@ TOR_STARTS: Final = 5
 """The attempts to start the private Tor network, whose authority can miss its vote on a busy machine."""
 FAILURES_MAX: Final = 3
 """After this many failed faults in a row, only the final checks remain."""
+CRASHES: Final = (-signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT, -signal.SIGFPE)
+"""The ways in which LMDB ends a process that reads a damaged page."""
 ENCLOSED: Final = "--enclosed"
 KEPT: Final = ROOT / ".run" / "chaos"
 """Where the data directories of failed runs are kept, in one directory for each seed."""
@@ -90,10 +96,12 @@ class Chaos:
         self, homes: Homes, seed: int, until: AsyncExitStack, relays: Sequence[TorNode], *, enclosed: bool
     ) -> None:
         self.homes, self._seed, self._until, self._relays = homes, seed, until, relays
-        self._draw = random.Random(seed)
+        self.draw = random.Random(seed)
         self._disks = dict[int, NodeDisk]()
         self.running: dict[int, Child] = {}
         self.promises = Guarantees(homes, range(NODES), report)
+        self.disk_faults = DiskFaults(self, report)
+        self._starting = trio.Lock()
         self.fault_counts = Counter[str]()
         self.broken = list[str]()
         """The violated guarantees."""
@@ -113,6 +121,7 @@ class Chaos:
             "updated to a release that crashes": self._updated_badly,
             **({"Tor relay frozen": self._relay_still} if relays else {}),
             **({} if not enclosed else {"disk full": self._disk_full, "packets lost": self._packets_lost}),
+            **(self.disk_faults.faults if enclosed else {}),
         }
 
     async def begin(self, *timing: str) -> None:
@@ -121,10 +130,15 @@ class Chaos:
             for number in range(NODES):
                 self._disks[number] = NodeDisk(self.homes.path(number))
                 self._until.callback(self._disks[number].remove)
+                disk = RemovableDisk(self.homes.folder / f"disk{number}", self.homes.folder / f"replicas{number}")
+                self.disk_faults.disks[number] = disk
+                self._until.callback(disk.remove)
         with open(os.devnull, "w") as nowhere, redirect_stdout(nowhere):
             self.homes.make(range(NODES), *timing)
         with (self.homes.path(0) / "config.toml").open("a") as settings:
             settings.write(f'rpc = "127.0.0.1:{free_port()}"\n')
+        for number, disk in self.disk_faults.disks.items():
+            Home(self.homes.path(number)).write_settings({"replicas_at": str(disk.mount_point)})
         self.releases = await trio.to_thread.run_sync(Releases, self.homes.folder / "releases")
         self.homes.programs = {number: self.releases.begin(number) for number in range(NODES)}
         for number in range(NODES):
@@ -162,29 +176,41 @@ class Chaos:
                 await self._start(number)
         return [f"node {number} exited with code {code}" for number, code in ended.items() if code and code > 0]
 
+    async def restart_crashed(self) -> None:
+        """Restart each daemon that crashes, until cancelled."""
+        while True:
+            await trio.sleep(5)
+            for number in range(NODES):
+                if (code := self.running[number].process.poll()) in CRASHES:
+                    report(f"node {number} crashed with {signal.Signals(-code).name}")
+                    await self._start(number)
+
     def _clock(self, number: int) -> list[str]:
         return ["env", f"PYTHONPATH={self.homes.folder / f'clock{number}'}"]
 
     async def _start(self, number: int) -> None:
-        self.running[number] = await self._until.enter_async_context(self.homes.daemon(number, self._clock(number)))
+        async with self._starting:
+            if number not in self.running or self.running[number].process.poll() is not None:
+                daemon = self.homes.daemon(number, self._clock(number))
+                self.running[number] = await self._until.enter_async_context(daemon)
 
     async def fault(self, count: int) -> None:
         """Inject one fault into one node while some node records. The seed and `count` determine the choice."""
         turn, index = divmod(count, len(self.faults))  # every fault occurs once before any repeats
         what = random.Random(f"{self._seed} turn {turn}").sample([*self.faults], len(self.faults))[index]
-        self._draw = random.Random(f"{self._seed} {count}")
-        number = self._draw.randrange(1, NODES) if turn % FOUNDER_ROUNDS else FOUNDER
-        owner = self._draw.randrange(NODES)
+        self.draw = random.Random(f"{self._seed} {count}")
+        number = self.draw.randrange(1, NODES) if turn % FOUNDER_ROUNDS else FOUNDER
+        owner = self.draw.randrange(NODES)
         if what in AWAY:
             owner = (owner + 1) % NODES if owner == number else owner
             await self.promises.all_voting()
         report(f"node {number}: {what}; node {owner} records")
         self.fault_counts[what] += 1
-        self.promises.send(self._draw.choice([number, owner]))
+        self.promises.send(self.draw.choice([number, owner]))
         async with trio.open_nursery() as nursery:
             # A failed recording must not cancel the fault, which could leave a node half restored or half updated.
             has_room = what != "disk full" or owner != number
-            record = partial(self.attempt, f"recording {count}", partial(self._record, owner, has_room))
+            record = partial(self.attempt, f"recording {count}", partial(self.record, owner, has_room))
             if what == STALE_RESTORE:
                 await record()
             else:
@@ -192,10 +218,10 @@ class Chaos:
             await self.faults[what](number)
         await self.homes.until(number, lambda status: bool(status["peers"]))
 
-    async def _record(self, number: int, has_room: bool = True) -> None:
+    async def record(self, number: int, has_room: bool = True) -> None:
         """Record a session on a node. Without disk space the command may fail as unavailable."""
         with tempfile.NamedTemporaryFile(dir=self.homes.folder) as source:
-            source.write(os.urandom(100_000))
+            source.write(os.urandom(RECORDED_BYTES))
             source.flush()
             words = [*self._clock(number), *command(self.homes.path(number), ("record", "--input", source.name))]
             done = await run_patiently(words, report)
@@ -221,7 +247,7 @@ class Chaos:
         """Restore a voter from a backup that predates its votes, and let it reach only a node that missed them too."""
         others = [one for one in range(NODES) if one != number]
         # One of the two is the founder, whose address is in the network file.
-        stale = self._draw.choice(others) if number == FOUNDER else FOUNDER
+        stale = self.draw.choice(others) if number == FOUNDER else FOUNDER
         current = [one for one in others if one != stale]
         await self.promises.agreed()
         store = await self._back_up(number)
@@ -253,6 +279,9 @@ class Chaos:
         signal_all(self._processes(number), signal.SIGKILL)
         await self.running[number].wait()
         await trio.run_process(["find", home.path, "-mindepth", "1", "-delete"])
+        if self.disk_faults.disks and self.draw.random() < 0.5:  # otherwise the replicas outlive their records
+            for folder in self.disk_faults.disks[number].folder.glob("??"):
+                shutil.rmtree(folder)
         self.promises.disk_lost(number)
         secrets = open_vault(vault, None)
         opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
@@ -279,9 +308,9 @@ class Chaos:
 
         The founder stays away until it is no longer a voter, and must become one again by itself.
         """
-        other = self._draw.choice([one for one in range(NODES) if one != number])
+        other = self.draw.choice([one for one in range(NODES) if one != number])
         await self._stop(number)
-        await self._restart(other)
+        await self.restart(other)
         await self.promises.finalised_without(number)
 
         def is_removed(status: Reply) -> bool:
@@ -297,7 +326,7 @@ class Chaos:
         await self.running[number].wait()
         await self._start(number)
 
-    async def _restart(self, number: int) -> None:
+    async def restart(self, number: int) -> None:
         self.running[number].signal(signal.SIGTERM)
         await self._restart_after_exit(number)
 
@@ -305,7 +334,7 @@ class Chaos:
         judged = CheckedDaemon(
             self.homes.path(number),
             self.releases.of(number),
-            partial(self._restart, number),
+            partial(self.restart, number),
             lambda: self.running[number].process.poll() is None,
         )
         wrong = await trio.to_thread.run_sync(partial(self.releases.exchange, number, judged, bad=bad))
@@ -316,36 +345,36 @@ class Chaos:
 
     async def _child_killed(self, number: int) -> None:
         if pids := children(self.running[number].pid):
-            signal_all([self._draw.choice(pids)], signal.SIGKILL)
+            signal_all([self.draw.choice(pids)], signal.SIGKILL)
 
     async def _still(self, number: int) -> None:
         await self._stopped(self.running[number].pid)
 
     async def _child_still(self, number: int) -> None:
         if pids := children(self.running[number].pid):
-            await self._stopped(self._draw.choice(pids))
+            await self._stopped(self.draw.choice(pids))
 
     async def _relay_still(self, _number: int) -> None:
         """Freeze a relay, so that its traffic stalls without any error."""
-        await self._stopped(self._draw.choice(self._relays).running().pid)
+        await self._stopped(self.draw.choice(self._relays).running().pid)
 
     async def _stopped(self, pid: int) -> None:
         with frozen([pid]):
-            await self._lasts()
+            await self.lasts()
 
-    async def _lasts(self) -> None:
-        await trio.sleep(self._draw.uniform(1, 8))
+    async def lasts(self) -> None:
+        await trio.sleep(self.draw.uniform(1, 8))
 
     async def _clock_set(self, number: int) -> None:
         file = self.homes.folder / f"clock{number}" / "seconds"
-        file.write_text(str(self._draw.choice([-3_600, -40, -3, 3, 40, 3_600])))
-        await self._lasts()
+        file.write_text(str(self.draw.choice([-3_600, -40, -3, 3, 40, 3_600])))
+        await self.lasts()
         file.unlink()
 
     async def _packets_lost(self, _number: int) -> None:
         """Drop a share of the packets between all nodes."""
-        with lossy(self._draw.choice([1, 5, 20, 50])):
-            await self._lasts()
+        with lossy(self.draw.choice([1, 5, 20, 50])):
+            await self.lasts()
 
     async def _disk_full(self, number: int) -> None:
         """Keep a node's disk full, including any space that it frees, until it has logged the problem."""
@@ -355,8 +384,8 @@ class Chaos:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._filled, number)
                 await awaited(f"disk.full in {log}", lambda: log.read_text().count("disk.full") > known, PATIENCE_S)
-                await self._record(number, has_room=False)
-                await self._lasts()
+                await self.record(number, has_room=False)
+                await self.lasts()
                 nursery.cancel_scope.cancel()
         finally:
             self._disks[number].free()
@@ -401,7 +430,7 @@ def keep_data_directories(homes: Homes, seed: int) -> None:
     kept = KEPT / str(seed)
     shutil.rmtree(kept, ignore_errors=True)
     kept.mkdir(parents=True)
-    for path in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
+    for path in (*map(homes.path, range(NODES)), *homes.folder.glob("log*"), *homes.folder.glob("disk*")):
         subprocess.run(["cp", "-a", "--sparse=always", path, kept], check=False)
     report(f"the nodes' data directories and logs are kept in {kept}")
 
@@ -417,7 +446,7 @@ async def inject_and_check(net: Chaos, should_continue: Callable[[int, float], b
         count += 1
     if failures == FAILURES_MAX:
         net.broken.append(f"the faults ended early, after {FAILURES_MAX} in a row had failed")
-    for name, check in net.promises.checks().items():
+    for name, check in (net.promises.checks() | (net.disk_faults.checks if net.disk_faults.disks else {})).items():
         report(f"checking: {name}")
         # The second attempt covers an error in this program, such as a connection that timed out.
         for _ in range(2):
@@ -433,7 +462,12 @@ async def inject_and_check(net: Chaos, should_continue: Callable[[int, float], b
 
 
 async def chaos(
-    seed: int, should_continue: Callable[[int, float], bool], *, enclosed: bool, tor: TorNetwork | None = None
+    seed: int,
+    should_continue: Callable[[int, float], bool],
+    *,
+    enclosed: bool,
+    tor: TorNetwork | None = None,
+    only: str = "",
 ) -> list[str]:
     """Run a network under faults, and return the violated guarantees. Without `tor`, use loopback."""
     with tempfile.TemporaryDirectory(prefix="ch", ignore_cleanup_errors=True) as name:
@@ -443,7 +477,15 @@ async def chaos(
             is_finished = False
             try:
                 await net.begin(*(QUICK if tor is None else ()))
-                await inject_and_check(net, should_continue)
+                for fault in [fault for fault in net.faults if not re.search(only, fault)]:
+                    del net.faults[fault]
+                if not net.faults:
+                    report(f"no available fault matches {only!r}")
+                    return ["the run did not start"]
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(net.restart_crashed)
+                    await inject_and_check(net, should_continue)
+                    nursery.cancel_scope.cancel()
                 is_finished = True
             finally:
                 # The verdict is printed before the clean-up, so that an error there cannot lose it.
@@ -457,7 +499,7 @@ async def chaos(
             return net.broken
 
 
-async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
+async def over_tor(seed: int, minutes: float, *, enclosed: bool, only: str) -> list[str]:
     """Run `chaos` for some minutes on a private Tor network."""
     for _ in range(TOR_STARTS):
         async with AsyncExitStack() as until:
@@ -467,7 +509,9 @@ async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
             except NoTorNetworkError as error:
                 report(f"the private Tor network did not start: {error}")
                 continue
-            return await chaos(seed, lambda _count, seconds: seconds < 60 * minutes, enclosed=enclosed, tor=tor)
+            return await chaos(
+                seed, lambda _count, seconds: seconds < 60 * minutes, enclosed=enclosed, tor=tor, only=only
+            )
     return ["the run did not start"]
 
 
@@ -487,20 +531,23 @@ def main() -> int:
         metavar="N",
         help="inject N faults over loopback, instead of running over Tor for some minutes",
     )
+    options.add_argument("--only", default="", metavar="REGEX", help="inject only the faults whose names match")
     options.add_argument(ENCLOSED, action="store_true", help=argparse.SUPPRESS)
     args = options.parse_args()
     if not args.enclosed:
         if not (why := namespace_error()):
             words = [sys.executable, "-P", "-m", "tests.system.chaos", ENCLOSED, f"{args.minutes}", f"{args.seed}"]
             words += [] if args.loopback is None else ["--loopback", f"{args.loopback}"]
-            os.execvp("unshare", within_namespaces(words))
-        report(f"skipping packet loss and full disks, because namespaces are unavailable: {why}")
+            os.execvp("unshare", within_namespaces([*words, "--only", args.only]))
+        report(f"skipping packet loss and disk faults, because namespaces are unavailable: {why}")
     if args.loopback is None:
         report(f"{args.minutes:g} minutes of faults, seed {args.seed}")
-        broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed))
+        broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed, only=args.only))
     else:
         report(f"{args.loopback} faults, seed {args.seed}")
-        broken = trio.run(partial(chaos, args.seed, lambda count, _: count < args.loopback, enclosed=args.enclosed))
+        broken = trio.run(
+            partial(chaos, args.seed, lambda count, _: count < args.loopback, enclosed=args.enclosed, only=args.only)
+        )
     return 1 if broken else 0
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from node.control.client import DaemonStartingError, DaemonUnresponsiveError, ask
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE
 from node.testbed.cli_runner import command
 from tests.system.homes import Homes, Reply
@@ -229,7 +229,7 @@ class Guarantees:
     async def _asked(self, number: int, call: str, args: Reply) -> Reply:
         with within(lambda: f"node {number} has not responded to `{call}`", PATIENCE_S):
             while True:
-                with suppress(DaemonStartingError, DaemonUnresponsiveError):
+                with suppress(DaemonStartingError, DaemonUnresponsiveError, NoDaemonError):  # a repair restarts it
                     home = self.homes.path(number)
                     return await trio.to_thread.run_sync(ask, home, call, args, abandon_on_cancel=True)
                 await trio.sleep(1)

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.system, pytest.mark.long]
 
 def test_guarantees_hold_after_full_disk_packet_loss_and_bad_release() -> None:
     command = [sys.executable, "-P", "-m", "tests.system.chaos", "--loopback", "3", "0", "892"]
+    command += ["--only", "^disk full|packets lost|crashes"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     if "namespaces are unavailable" in done.stdout:
