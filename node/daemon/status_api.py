@@ -3,6 +3,7 @@
 They keep no state of their own, and read the daemon through the `DaemonView` protocol.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, cast
 
@@ -24,7 +25,7 @@ from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
-from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
+from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments, OwnProblem
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.feeds.entries import LogName
@@ -75,6 +76,7 @@ class DaemonView(Protocol):
     rpc: "RpcServer | None"
     control: ControlServer
     parts: TaskSupervisor
+    sync_problem: Callable[[], OwnProblem | None]
 
     @property
     def web(self) -> local_status.ServiceEndpoint | None:
