@@ -28,6 +28,7 @@ from node.overlay.rows import RowAccess, walk
 
 CACHED: Final = 256
 """Unwatched custodies that may stay in memory between steps."""
+_HAS_FILE: Final = b"\x01"
 
 
 class CopiesChanged(NamedTuple):
@@ -128,6 +129,10 @@ class CustodyTable(Mapping[Digest, Custody]):
         """Return the nodes that have served corrupt data for this chunk."""
         return [NodeId(bytes(key[2])) for key, _ in walk(self.rows, TABLE, ("barred", chunk))]  # type: ignore[arg-type]
 
+    def barred_with_file(self, chunk: Digest) -> list[NodeId]:
+        """Return the barred nodes that have not released their replica, so that a deletion must still reach them."""
+        return [node for node in self.barred(chunk) if self.rows.get(TABLE, ("barred", chunk, node)) == _HAS_FILE]
+
     def may_be_deleted(self, custody: Custody) -> bool:
         """Return whether a record was rebuilt from a file, and no other member has shown that it still wants the chunk.
 
@@ -168,6 +173,11 @@ class CustodyTable(Mapping[Digest, Custody]):
         if self.is_barred(chunk, node) is barred:
             return []
         return [*self.rows.put(TABLE, ("barred", chunk, node), b"" if barred else None)]
+
+    def note_barred_file(self, chunk: Digest, node: NodeId, *, has_file: bool) -> list[Action]:
+        """Record whether a barred node may still have its replica. Other nodes are ignored."""
+        key, row = ("barred", chunk, node), _HAS_FILE if has_file else b""
+        return [] if self.rows.get(TABLE, key) in {None, row} else [*self.rows.put(TABLE, key, row)]
 
     def _index(self, custody: Custody, new: Footprint) -> list[Action]:
         """Update the totals and index rows for a changed chunk record."""

@@ -116,7 +116,7 @@ class Repairs:
         if not custody.owned and peer == custody.deposit.owner:
             return self._custodies.removals.set_erased(chunk, peer) + self.release(custody)
         if peer not in custody.holders:
-            return []
+            return self._custodies.note_barred_file(chunk, peer, has_file=False)
         if self._watch.is_asking(peer, chunk):
             self._watch.health.on_lost_replica(now, peer)
         custody.pass_over(peer, self._limits.ranks_max)
@@ -160,7 +160,8 @@ class Repairs:
         others = [other for other in custody.holders if other != node and self._register.is_current(other)]
         notices = [Send(other, Channel.REPLICAS, frames.encode_revoked(chunk, node)) for other in others]
         deletion = [Send(node, Channel.REPLICAS, frames.encode_released(chunk))] if is_corrupt else []
-        return [*deletion, *notices, *self._bar(now, custody, node)]
+        barring = self._bar(now, custody, node) + self._custodies.note_barred_file(chunk, node, has_file=True)
+        return [*deletion, *notices, *barring]
 
     def on_revoked(self, now: Millis, peer: NodeId, chunk: Digest, node: NodeId) -> list[Action]:
         """Handle the owner's notice that another holder has served corrupt data."""

@@ -427,7 +427,7 @@ class Replicator:
     def _withdraw(self, call: int, chunk: Digest) -> list[Action]:
         """Start withdrawing one of our chunks from its holders. The command finishes immediately."""
         custody = self._custodies.get(chunk)
-        actions = self.withdrawals.begin(chunk, custody)
+        actions = self.withdrawals.begin(chunk, custody, self._custodies.barred_with_file(chunk))
         actions += self._repairs.forget(custody) if custody is not None and custody.owned else []
         return actions + [
             Finished(finished_call, None) for finished_call in dict.fromkeys((self._calls.pop(chunk, call), call))

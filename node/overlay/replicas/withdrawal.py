@@ -39,10 +39,10 @@ class Withdrawals:
     def __contains__(self, chunk: Digest) -> bool:
         return any(self._rows.get(TABLE, (kind, chunk)) is not None for kind in ("out", "gone"))
 
-    def begin(self, chunk: Digest, custody: Custody | None) -> list[Action]:
+    def begin(self, chunk: Digest, custody: Custody | None, barred: Iterable[NodeId] = ()) -> list[Action]:
         """Ask every node that is known to hold the chunk, or to be fetching it, to delete its replica."""
         nodes = () if custody is None or not custody.owned else (*custody.holders, *custody.copying.values())
-        known = dict.fromkeys((*self._pending(chunk), *nodes))
+        known = dict.fromkeys((*self._pending(chunk), *nodes, *barred))
         return [*self._save(chunk, known), *(self._notice(node, chunk) for node in known)]
 
     def revoke(self, chunk: Digest) -> list[Action]:

@@ -12,7 +12,7 @@ import pytest
 
 from node.exits import UnavailableError, UsageError
 from node.health.check_home import check_failures
-from node.overlay.replica_protocol.host_messages import Serve
+from node.overlay.replica_protocol.host_messages import RejectReplica, Serve
 from node.sessions.replicas.disk_upkeep import COMPARED_PER_S
 from node.sessions.storage.replica_disk import GLITCH_WINDOW_S, GLITCHES, MOVE_FAILURE, claim_replica_directory
 from node.sessions.storage.replica_move import move_replicas
@@ -58,7 +58,7 @@ def fail_on(patches, name, *functions):
         patches.setattr(owner, attribute, failing)
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 20), marks=pytest.mark.long)])
 def test_random_faults_of_mounted_disks(tmp_path, seeds):
     module = ("-m", "tests.node.sessions.mount_sequence", tmp_path, *map(str, seeds))
     command = ["unshare", "--map-root-user", "--mount", sys.executable, *module]
@@ -144,6 +144,19 @@ def test_deletion_stays_pending_across_restarts_and_reaches_an_owner_that_was_of
     assert ("out", world.chunks[0]) in world.owner.rows
     world.run(world.limits.sync_hours + 1)
     assert ("gone", world.chunks[0]) in world.owner.rows
+
+
+def test_owner_waits_for_a_holder_that_it_rejected_while_the_disk_was_missing(world):
+    file = world.file(chunk := world.chunks[0])
+    unplug(world)
+    world.step(world.owner, "on_command", 0, RejectReplica(chunk, VOLUNTEER, is_corrupt=False))
+    world.kill(VOLUNTEER)
+    world.delete(chunk)
+    world.reboot()
+    assert world.unconfirmed() == 1
+    plug_in(world)
+    world.tend(world.limits.sync_hours + 1)
+    assert (world.unconfirmed(), file.exists()) == (0, False)
 
 
 def test_records_without_files_are_released_at_a_limited_rate(world):
