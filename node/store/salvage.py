@@ -55,7 +55,8 @@ def _blocks(env: lmdb.Environment, txn: "lmdb.Transaction[bytes]") -> Iterator[t
             return LOST
 
     for _, name in table_rows(txn, "chain"):
-        yield row_key("blocks", (name,)), read(name) or LOST
+        if (row := read(name)) is not None:  # a checkpoint comes without its block
+            yield row_key("blocks", (name,)), row
     seen = set[bytes]()
     for key, _ in table_rows(txn, "branches"):
         name = name_in(key)
