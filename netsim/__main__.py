@@ -470,7 +470,8 @@ def safety(args: argparse.Namespace) -> int:
             )
             Console().warn(f"seed {result.world}: {result.broken.check}: {result.broken.sentence}{saved}")
 
-    failed, happened = run_clubs(range(args.seed, args.seed + args.runs), report_result, args.lies_from, args.rules)
+    seeds = range(args.seed, args.seed + args.runs)
+    failed, happened = run_clubs(seeds, report_result, args.lies_from, args.rules, repairs=args.repairs)
     if args.json:
         broken = {str(result.world): result.broken._asdict() for result in failed if result.broken}
         Console(as_json=True).result(

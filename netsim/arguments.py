@@ -18,7 +18,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "explain": ("explain gossip-cold-boot",),
     "what-if": ("what-if --example > network.toml", "what-if network.toml --out forecast"),
     "hunt": ("hunt --minutes 10 --out failures",),
-    "safety": ("safety --runs 1000 --out failures", "safety --runs 100 --lies-from 3"),
+    "safety": ("safety --runs 1000 --out failures", "safety --repairs", "safety --runs 100 --lies-from 3"),
     "rehearse": ("rehearse --nodes 20 --minutes 60",),
     "replay": ("replay bootstrap-7.tape --out report",),
     "compare": ("compare before after --out comparison",),
@@ -242,6 +242,9 @@ def _add_safety_command(commands: Subparsers, does: Handlers) -> None:
         default=4,
         metavar="N",
         help="let one voter lie among N or more voters; with 3, expect forks (default: 4)",
+    )
+    command.add_argument(
+        "--repairs", action="store_true", help="also let nodes rebuild damaged stores and join from checkpoints"
     )
     command.add_argument(
         "--out",

@@ -143,6 +143,9 @@ _SAMPLES: Final[Mapping[str, str]] = {
     "share": "300",
     "delta_ms": '"-5s"',
     "ppm": "100",
+    "keeps_chain": "0",
+    "pruned": "0",
+    "forged": "0",
 }
 
 

@@ -135,6 +135,8 @@ class Signatory:
     def restore_wait(self, state: State) -> RestoreWait | None:
         """Return why this node, if restored, does not vote on a branch even after its suspension, or None."""
         suspension = self._suspension()
+        if suspension is None and state.height == 0 and self._has_lost_chain():
+            return RestoreWait(WaitReason.NO_CHAIN)
         if suspension is None or self.trusts_branch:
             return None
         if state.height == 0:

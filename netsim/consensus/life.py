@@ -7,9 +7,11 @@ from collections import Counter
 from typing import Final
 
 from consensus.blocks.actions import DutyDone, NewFinal
+from consensus.machine.signing_journal import SigningJournal
+from consensus.records import unpack
 from netsim.consensus.network import ConsensusOnlyNode, RosterRequest, SharedConsensusSetup
 from netsim.engine.fault_injection import DiskLost
-from netsim.engine.fault_types import EVIDENCE, Admit, Backup, Dismiss, Join, Leave
+from netsim.engine.fault_types import EVIDENCE, Admit, Backup, Dismiss, Join, Leave, Repair
 from netsim.engine.faults import Plan
 from netsim.engine.nodes import Records
 from netsim.engine.world import EPOCH, World
@@ -32,13 +34,16 @@ class ClubLife:
         self._forgotten: dict[int, int] = {}
         """The same for the lost disk of each restored node that has not met a peer yet."""
         self.without_journal = set[int]()
-        """The nodes that have not voted since they lost their disk."""
+        """The nodes that have not voted since they lost their disk, or part of their voting record."""
+        self.lost_sources: dict[int, int] = {}
+        """For each node that a repair left without its chain, the highest source epoch of its votes until then."""
         for fault in plan.faults:
             if isinstance(fault, Join):
                 society.arrivals[society.ids[fault.node]] = EPOCH + fault.at
         for kind in (Join, Admit, Dismiss, Leave, Backup):
             world.on_fact(kind, self._on_action)
         world.on_fact(DiskLost, self._restore)
+        world.on_fact(Repair, self._on_repair)
         world.on_fact(DutyDone, self._on_signed)
         world.on_fact(NewFinal, self._on_final)
         world.every(society.spec.params.slot_ms, self._count_stale_meetings)
@@ -65,6 +70,13 @@ class ClubLife:
         forgotten = self._forgotten[index] = self._final_epochs.pop(index, 0)
         was_only_copy = forgotten > max(self._final_epochs.values(), default=0)
         self._world.counts["restores that lost the only copy of a final checkpoint"] += was_only_copy
+
+    def _on_repair(self, _now: int, index: int, repair: Repair) -> None:
+        if repair.forgets_ms:
+            self.without_journal.add(index)
+        if not repair.keeps_chain:
+            rows = (row for (table, _), row in self._world.nodes[index].records.items() if table == "journal")
+            self.lost_sources[index] = max((unpack(SigningJournal, row).source_hour for row in rows), default=0)
 
     def _count_stale_meetings(self) -> None:
         world = self._world

@@ -9,7 +9,7 @@ Every node is assumed to serve its storage. Its epoch report is signed with the 
 connected to, but no challenges are sent. The subject here is who may propose and vote, and how that changes.
 """
 
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -85,6 +85,17 @@ class SharedConsensusSetup:
         """The nodes whose keys are marked as used, by their daemon or by a restore."""
         self._proofs: dict[tuple[bytes, bytes, bytes], bytes | None] = {}
         self.rules = Rules(self.spec, CachedVerify(), self._verify_proof, {})
+        self.on_announce: Callable[[NodeId, Announce], None] = lambda _node, _record: None
+        """Called for each record that a node broadcasts. An event would change the steps in replay files."""
+
+    def with_other_era_keys(self) -> "SharedConsensusSetup":
+        """Return the setup of the same network with its founders alone, who draw different era keys."""
+        spec = self.spec
+        count = len(spec.founders)
+        other = SharedConsensusSetup(self.seed, count, count, spec.params, spec.rules_2_era, spec.rules_3_era)
+        other.seed = derive(self.seed, "other era keys").getrandbits(32)
+        other.rules = self.rules
+        return other
 
     def _verify_proof(self, key: bytes, alpha: bytes, proof: bytes) -> bytes | None:
         asked = key, alpha, proof
@@ -277,6 +288,7 @@ class ConsensusOnlyNode:
         done: list[machine.Action] = []
         for action in out:
             if isinstance(action, Announce):
+                self.society.on_announce(self.me, action)
                 frame = bytes((TOPICS.index(Topic(action.topic)),)) + action.data
                 done += [machine.Send(peer, machine.Channel.GOSSIP, frame) for peer in self._up]
                 continue

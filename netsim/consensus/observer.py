@@ -133,15 +133,17 @@ class ConsensusObserver:
     def _age_ms(self, now: int, epoch: int) -> int:
         return now - self.begun - epoch * self.epoch_ms
 
-    def compare(self, index: int, point: Point) -> None:
-        """Set `conflict` unless a node's final checkpoint and the newest one of any node are on the same branch."""
-        if self.last is None or self.conflict is not None:
-            return
-        older, newer = sorted((point, self.last.point))
+    def is_on_final_branch(self, point: Point) -> bool:
+        """Return whether a checkpoint and the newest final one of any node are on the same branch."""
+        older, newer = sorted((point, self.last.point if self.last else self.society.genesis.final))
         block = newer.block
         while block in self.blocks and self.blocks[block].slot >= older.hour * self.society.spec.params.hour_slots:
             block = self.blocks[block].parent
-        if block != older.block:
+        return block == older.block
+
+    def compare(self, index: int, point: Point) -> None:
+        """Set `conflict` unless a node's final checkpoint and the newest one of any node are on the same branch."""
+        if self.last is not None and self.conflict is None and not self.is_on_final_branch(point):
             self.conflict = (
                 f"node {index} finalised epoch {point.hour}, which conflicts with the final epoch {self.final_epoch}; "
                 f"{self._evidence()}"

@@ -4,19 +4,32 @@ Each club gets only some kinds of events, so that rare combinations occur (see n
 earlier one starts or ends, which leaves the nodes no time to sync in between.
 
 A club with a liar stays within what the protocol tolerates (docs/internals/protocol.md §7): the liar is active only
-among enough
-voters, and only one node loses its disk.
+among enough voters, and only one node loses its disk or part of its voting record.
 """
 
 from collections.abc import Callable
 from random import Random
 from typing import Final
 
+from consensus.history.snapshot import SNAPSHOT_EPOCHS
 from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3
 from netsim.catalogue import MINUTE, named
 from netsim.consensus.clubs import partition
 from netsim.consensus.recovery import RECOVERY_EPOCHS
-from netsim.engine.fault_types import Admit, Backup, Crash, Dismiss, Fault, Gone, Join, Leave, Restore, WrongClock
+from netsim.engine.fault_types import (
+    Admit,
+    Backup,
+    Crash,
+    Dismiss,
+    Fault,
+    FetchCheckpoint,
+    Gone,
+    Join,
+    Leave,
+    Repair,
+    Restore,
+    WrongClock,
+)
 from netsim.engine.faults import Plan, validate_plan
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
@@ -38,8 +51,8 @@ EPOCH_MS: Final = epoch_ms(SCENARIO.options)
 EPOCH_SLOTS: Final = params_from_options(SCENARIO.options).hour_slots
 
 
-def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES_3) -> Recipe:
-    """Generate the settings and events of the club with this seed."""
+def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES_3, *, repairs: bool = False) -> Recipe:
+    """Generate the settings and events of the club with this seed. `repairs` replaces some of the events."""
     rng = derive(seed, "club")
     nodes = rng.choice(SIZES)
     has_liar = nodes >= lies_from and rng.randrange(4) == 0
@@ -50,7 +63,7 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES
         "lies_from": lies_from if has_liar else 0,
         "reports": int(rng.randrange(8) == 0),  # reports double the cost of a run
     }
-    plan = _Planner(rng, nodes, founders - 1 if has_liar else None).plan(founders)
+    plan = _Planner(rng, nodes, founders - 1 if has_liar else None).plan(founders, repairs=repairs)
     minutes = (plan.end // EPOCH_MS + RECOVERY_EPOCHS + 3) * EPOCH_MS // MINUTE
     return recipe(SCENARIO, nodes, seed, minutes, {name: str(value) for name, value in options.items()}, plan)
 
@@ -78,7 +91,7 @@ class _Planner:
         self._edges: list[int] = []
         """The times at which the events so far start or end."""
 
-    def plan(self, founders: int) -> Plan:
+    def plan(self, founders: int, *, repairs: bool) -> Plan:
         rng = self._rng
         for node in range(founders, self._nodes):
             joined = rng.choice((0, self._moment(0, self._epochs // 2)))
@@ -87,12 +100,14 @@ class _Planner:
                 self._add(Admit(node, joined + self._moment(0, 3)))
         kinds: list[Callable[[int, int], None]] = [self._sleep, self._restore, self._split] * 2
         kinds = rng.sample([*kinds, self._set_clock, self._depart, self._change_roster], rng.randint(2, 5))
-        for _ in range(rng.randint(2, 9)):
+        for _ in range(rng.randint(0, 4) if repairs else rng.randint(2, 9)):
             is_adjacent = self._edges and rng.randrange(2)
             at = rng.choice(self._edges) if is_adjacent else self._moment(0, self._epochs)
             rng.choice(kinds)(rng.choice((0, *self._honest)), at)
         if rng.randrange(40) == 0:
             self._blackout()
+        if repairs:
+            self._add_repairs()
         return Plan(tuple(sorted(self._faults, key=lambda fault: fault.at)))
 
     def _add(self, *faults: Fault) -> bool:
@@ -140,6 +155,26 @@ class _Planner:
         backup = [Backup(node, rng.randrange(at))] if rng.randrange(2) else []
         if self._add(*backup, Restore(node, at, self._moment(0, rng.choice((1, 1, 4))))) and rng.randrange(2):
             self._split(node, at)
+
+    def _add_repairs(self) -> None:
+        """Add repairs, a late return, and a checkpoint for most starts. A young chain has no checkpoint."""
+        rng = self._rng
+        for _ in range(rng.randint(1, 3)):
+            is_adjacent = self._edges and rng.randrange(2)
+            at = rng.choice(self._edges) if is_adjacent else self._moment(0, self._epochs + SNAPSHOT_EPOCHS)
+            self._repair(rng.choice(self._honest), at)
+        self._add(Crash(rng.choice(self._honest), self._moment(4, 11), self._moment(1, 9)))
+        for fault in [*self._faults]:
+            if isinstance(fault, Join | Crash | Restore | Repair) and fault.node in self._honest and rng.randrange(4):
+                started = Plan((fault,)).end
+                self._add(FetchCheckpoint(fault.node, started + 1, rng.randrange(2), int(rng.randrange(3) == 0)))
+
+    def _repair(self, node: int, at: int) -> None:
+        rng = self._rng
+        forgets_ms = self._moment(0, rng.choice((1, 4, 12))) if node in self._restorable and rng.randrange(2) else 0
+        down_ms = rng.choice((1_000, self._moment(0, 1)))
+        if self._add(Repair(node, at, down_ms, forgets_ms, rng.randrange(2) if forgets_ms else 0)) and rng.randrange(2):
+            self._split(node, rng.choice((at, max(0, at - self._moment(0, 2)))))
 
     def _set_clock(self, node: int, at: int) -> None:
         error = self._rng.choice((1, 1, -1)) * self._rng.choice(CLOCK_ERRORS_MS)

@@ -81,12 +81,22 @@ class Recovers(Check):
             self._world.counts["nodes that signed for the future unawares"] += node.me not in self._silenced_until
             self._silenced_until[node.me] = max(self._silenced_until.get(node.me, 0), now + self._clock_error(node.me))
 
+    def _can_vote(self, name: NodeId, reached: set[NodeId]) -> bool:
+        """Return whether a node's clock lets it vote, and whether it can fetch a lost chain up to its last source."""
+        if not self._is_on_time(name) or self._silenced_until.get(name, 0) > self._world.now:
+            return False
+        source = self._life.lost_sources.get(self._world.by_id[name].index)
+        if source is None:
+            return True
+        states = (node.participant.next()[0] for node in self._observer.honest if node.me in reached)
+        return any(state.height and max(state.checkpoint.justified) >= source for state in states)
+
     def _quorums(self) -> Iterator[tuple[ConsensusOnlyNode, set[NodeId], int]]:
         """Yield each voter in a connected quorum, with the nodes that it reaches and the epochs that it may take."""
         world = self._world
         running = {node.me: node for node in self._observer.honest}
         reached = {name: self._reached(node) for name, node in running.items()}
-        fit = {name for name in running if self._is_on_time(name) and self._silenced_until.get(name, 0) <= world.now}
+        fit = {name for name in running if self._can_vote(name, reached[name])}
         restored = {world.nodes[index].id for index in self._life.without_journal}
         for name, node in running.items():
             group = reached[name]

@@ -32,6 +32,18 @@ COUNTERS: Final = (
     "nodes that signed for the future unawares",
 )
 """The counters in `World.counts` that the report shows as they are."""
+REPAIR_COUNTERS: Final = (
+    "store repairs",
+    "repairs that lost the chain",
+    "repairs with a voting record in doubt",
+    "repairs that lost part of a voting record",
+    "checkpoints installed",
+    "checkpoints that skipped blocks",
+    "checkpoints linked without headers",
+    "checkpoints of a false history refused",
+    "forgotten votes surrounded",
+    "forgotten signatures contradicted because of a wrong clock",
+)
 
 
 class SafetyResults(NamedTuple):
@@ -46,17 +58,21 @@ def run_clubs(
     on_result: Callable[[FuzzResult], None],
     lies_from: int = LIAR_FROM,
     newest_rules: int = RULES_3,
+    *,
+    repairs: bool = False,
 ) -> SafetyResults:
     """Simulate the club of each seed, and pass each result to `on_result`."""
     results = SafetyResults([], Counter())
     for seed in seeds:
-        what = club_recipe(seed, lies_from, newest_rules)
+        what = club_recipe(seed, lies_from, newest_rules, repairs=repairs)
         made = stage(what)
         broken = judge(made.world, made.world.now + what.duration_ms, made.checks)
         result = FuzzResult(seed, what, broken, made.world.digest())
         if broken is not None:
             results.failed.append(result)
         results.happened.update(_count_events(made, what))
+        if repairs:
+            results.happened.update({name: made.world.counts[name] for name in REPAIR_COUNTERS})
         on_result(result)
     return results
 
@@ -77,7 +93,7 @@ def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:
     return {
         "final checkpoints": observer.final_epoch,
         "partitions": counts["cuts"] // 2,
-        "crashes": counts["crashes"] - counts["restores"],
+        "crashes": counts["crashes"] - counts["restores"] - counts["store repairs"],
         "members that vanished": sum(not (node.up or node.gone) for node in made.world.nodes),
         **{name: counts[name] for name in COUNTERS},
         "clubs with several restores": int(counts["restores"] > 1),

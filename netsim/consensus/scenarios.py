@@ -21,6 +21,7 @@ from consensus.members.tally import Work
 from consensus.params import RULES_2
 from netsim.catalogue import MINUTE, Options, Scenario, UnknownScenarioError, count_share
 from netsim.consensus import clubs
+from netsim.consensus.checkpoints import CheckpointFetcher, KeepsHistory
 from netsim.consensus.checks import FILLED, LAG_EPOCHS, CrookedCaught, Filled, Finalises, NobodyFaulted, NoConflict
 from netsim.consensus.equivocators import Equivocator, PartitionSpan, TwoFacedVoter
 from netsim.consensus.era_keys import ErasableKeys
@@ -28,8 +29,20 @@ from netsim.consensus.life import ClubLife
 from netsim.consensus.network import ClockJumped, ConsensusOnlyNode, SharedConsensusSetup
 from netsim.consensus.observer import ConsensusObserver
 from netsim.consensus.recovery import KeepsThreeVoters, Recovers, SuccessorsSigned
+from netsim.consensus.repairs import SignsOnce, StoreRepairs
 from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward
-from netsim.engine.fault_types import Churn, Cut, DriftClock, Fault, Gone, Heal, Slow, StepClock
+from netsim.engine.fault_types import (
+    Churn,
+    Cut,
+    DriftClock,
+    Fault,
+    FetchCheckpoint,
+    Gone,
+    Heal,
+    Repair,
+    Slow,
+    StepClock,
+)
 from netsim.engine.faults import Plan, apply
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
@@ -215,11 +228,13 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     world.on_fact(ClockJumped, lambda now, index, _fact: world.at(now, partial(_restart, world, index)))
     if sitting.kills_leaders:
         _kill_leaders(world, chronicle, recipe.duration_ms)
+    checks = _add_repairs(chronicle, plan)
     if sitting.may_stall:
-        return AgreementStage(world, chronicle, _life_checks(chronicle, life, is_strict=bool(options["strict"])))
+        checks += _life_checks(chronicle, life, is_strict=bool(options["strict"]))
+        return AgreementStage(world, chronicle, checks)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
     offline = 10 * options.get("down", 0) if society.spec.rules_2_era is not None else 0
-    checks: list[Check] = [
+    checks += [
         TimeForward(chronicle.epoch_ms),
         NoConflict(chronicle),
         NobodyFaulted(chronicle),
@@ -231,6 +246,15 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     if plan.faults:
         checks.append(FaultsTook(plan))
     return AgreementStage(world, chronicle, checks)
+
+
+def _add_repairs(observer: ConsensusObserver, plan: Plan) -> list[Check]:
+    """Set up the repairs and checkpoints of a plan that has any, and return their checks."""
+    if not any(isinstance(fault, Repair | FetchCheckpoint) for fault in plan.faults):
+        return []
+    StoreRepairs(observer.world, plan)
+    CheckpointFetcher(observer)
+    return [SignsOnce(observer), KeepsHistory(observer)]
 
 
 def _life_checks(observer: ConsensusObserver, life: ClubLife, *, is_strict: bool) -> list[Check]:

@@ -197,6 +197,27 @@ class Leave:
     at: int
 
 
+@dataclass(frozen=True, slots=True)
+class Repair:
+    """A node rebuilds its store in down_ms, without the signatures of the last forgets_ms. Consensus scenarios only."""
+
+    node: int
+    at: int
+    down_ms: int
+    forgets_ms: int = 0  # above 0, the redo log is damaged too, so the voting record is in doubt
+    keeps_chain: int = 0  # 1 if the chain can be copied out of the damaged store
+
+
+@dataclass(frozen=True, slots=True)
+class FetchCheckpoint:
+    """A node asks its peers for a checkpoint until it can restart from one. Consensus scenarios only."""
+
+    node: int
+    at: int
+    pruned: int = 0  # 1 if the peers send no headers
+    forged: int = 0  # 1 if the first offer is from another history, which the founders' first keys have signed
+
+
 Fault: TypeAlias = (
     Crash
     | Restart
@@ -219,6 +240,8 @@ Fault: TypeAlias = (
     | Admit
     | Dismiss
     | Leave
+    | Repair
+    | FetchCheckpoint
 )
 
 KINDS: Final[dict[str, type[Fault]]] = {
@@ -243,6 +266,8 @@ KINDS: Final[dict[str, type[Fault]]] = {
     "admit": Admit,
     "dismiss": Dismiss,
     "leave": Leave,
+    "repair": Repair,
+    "fetch_checkpoint": FetchCheckpoint,
 }
 """The fault type for each TOML table name."""
 
@@ -268,9 +293,11 @@ EVIDENCE: Final[dict[type, str]] = {
     Admit: "requests to admit",
     Dismiss: "requests to dismiss",
     Leave: "requests to leave",
+    Repair: "store repairs",
+    FetchCheckpoint: "requests for a checkpoint",
 }
 """For each kind of fault, the name of the counter in `World.counts` that shows that it happened."""
-OF_CONSENSUS: Final = (Restore, WrongClock, Backup, Join, Admit, Dismiss, Leave)
+OF_CONSENSUS: Final = (Restore, WrongClock, Backup, Join, Admit, Dismiss, Leave, Repair, FetchCheckpoint)
 """The events that only consensus scenarios simulate."""
 OF_CHUNKS: Final = (MissingDisk, RottenDisk)
 """Faults of chunk disks, which exist only in the durability simulation."""

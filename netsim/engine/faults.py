@@ -35,6 +35,7 @@ from netsim.engine.fault_types import (
     Dismiss,
     DriftClock,
     Fault,
+    FetchCheckpoint,
     Freeze,
     FullDisk,
     Gone,
@@ -43,6 +44,7 @@ from netsim.engine.fault_types import (
     Leave,
     MassRestart,
     MissingDisk,
+    Repair,
     Restart,
     Restore,
     RottenDisk,
@@ -164,7 +166,7 @@ def possible_counters(faults: Iterable[Fault]) -> set[str]:
     counters: set[str] = set()
     for fault in faults:
         counters.add(EVIDENCE[type(fault)])
-        if isinstance(fault, Crash | Restore | MassRestart | Churn) and fault.down_ms:
+        if isinstance(fault, Crash | Restore | Repair | MassRestart | Churn) and fault.down_ms:
             counters |= {EVIDENCE[Crash], EVIDENCE[Restart]}
         elif isinstance(fault, Cut) and fault.for_ms:
             counters.add(EVIDENCE[Heal])
@@ -284,7 +286,11 @@ def _schedule_club_event(world: World, at: int, fault: Fault) -> None:
         case WrongClock(node, _, delta_ms, for_ms):
             world.at(at, partial(fault_injection.boot_with_clock_error, world, node, delta_ms))
             world.at(at + for_ms, partial(fault_injection.step_clock, world, node, -delta_ms))
-        case Backup(node) | Join(node) | Admit(node) | Dismiss(node) | Leave(node):
+        case Repair(node, _, down_ms):
+            world.at(at, partial(fault_injection.crash, world, node))
+            world.at(at, partial(world.note, node, fault))
+            world.at(at + down_ms, partial(fault_injection.restart, world, node))
+        case Backup(node) | Join(node) | Admit(node) | Dismiss(node) | Leave(node) | FetchCheckpoint(node):
             world.at(at, partial(world.note, node, fault))
         case _:
             raise AssertionError(
@@ -307,7 +313,7 @@ def _expand_churn(fault: Churn, node: int, seed: int) -> list[Crash]:
 
 def _end(fault: Fault) -> int:
     match fault:
-        case Crash(_, at, down_ms) | Restore(_, at, down_ms):
+        case Crash(_, at, down_ms) | Restore(_, at, down_ms) | Repair(_, at, down_ms):
             return at + down_ms
         case Freeze(_, at, for_ms) | FullDisk(_, at, for_ms) | MissingDisk(_, at, for_ms):
             return at + for_ms
@@ -354,7 +360,7 @@ def _validate_fault(fault: Fault, nodes: int) -> list[str]:
                 wrong.append("down_ms must not be negative")
             if torn not in {"", "lost", "half"}:
                 wrong.append(f'torn must be "lost", "half" or empty, not "{torn}"')
-        case Restore(_, _, down_ms) if down_ms <= 0:
+        case Restore(_, _, down_ms) | Repair(_, _, down_ms) if down_ms <= 0:
             wrong.append("down_ms must be above 0")
         case Freeze(_, _, for_ms) | WrongClock(_, _, _, for_ms) if for_ms <= 0:
             wrong.append("for_ms must be above 0")
@@ -366,6 +372,10 @@ def _validate_fault(fault: Fault, nodes: int) -> list[str]:
             wrong.append("delta_ms must not be 0")
         case DriftClock(_, _, ppm) if abs(ppm) > DRIFT_PPM_MAX:
             wrong.append(f"the drift must not exceed {DRIFT_PPM_MAX} ppm")
+        case Repair(_, _, _, forgets_ms, keeps_chain) if forgets_ms < 0 or keeps_chain not in {0, 1}:
+            wrong.append("forgets_ms must not be negative, and keeps_chain must be 0 or 1")
+        case FetchCheckpoint(_, _, pruned, forged) if not {pruned, forged} <= {0, 1}:
+            wrong.append("pruned and forged must be 0 or 1")
         case _:
             wrong += _validate_group_fault(fault)
     return wrong
@@ -403,7 +413,7 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
     for fault in sorted(plan.faults, key=lambda fault: fault.at):
         at = fault.at
         match fault:
-            case Crash() | Restart() | Restore() | Freeze() | Gone() | WrongClock():
+            case Crash() | Restart() | Restore() | Repair() | Freeze() | Gone() | WrongClock():
                 for node in _nodes_of(fault):
                     again = down.get(node, -1)
                     is_down = again is None or again > at
@@ -418,7 +428,7 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
                     elif is_down:
                         wrong.append(f"{_name(fault)}: node {node} is down at that time")
                     elif not isinstance(fault, Freeze | WrongClock):
-                        lasting = isinstance(fault, Crash | Restore) and fault.down_ms
+                        lasting = isinstance(fault, Crash | Restore | Repair) and fault.down_ms
                         down[node] = at + lasting if lasting else None
             case Cut() | Heal():
                 wrong += _follow_cut(fault, cuts)

@@ -15,7 +15,7 @@ from consensus.blocks.state import State, leaders
 from consensus.blocks.transition import extend
 from consensus.ids import Digest, Millis
 from consensus.machine.pools import RecordPools
-from consensus.machine.signatory import SILENCE, Signatory
+from consensus.machine.signatory import IN_DOUBT, SILENCE, Signatory
 from consensus.machine.signing_journal import FRESH, SigningJournal, journal_key
 from consensus.params import SERVER_RANK
 from consensus.records import pack, unpack
@@ -243,6 +243,20 @@ def test_restart_before_the_first_signature_is_no_restore(is_restored: bool) -> 
     assert (again.vote(STATE, FIRST.id)[0] is None) == is_restored
     without_chain = Signatory(CLUSTER.spec, replace(own, has_signed=True), rows, 4)
     assert without_chain.silence(V.at(V.genesis, 40)) == Silent(0)
+
+
+@pytest.mark.parametrize(
+    ("source", "is_in_doubt", "silence"), [(0, False, None), (1, False, Silent(0)), (0, True, Silent(0))]
+)
+def test_repaired_voter_without_blocks_starts_no_second_chain(source, is_in_doubt, silence):
+    rows = {("journal", journal_key(V.nodes[0])): pack(replace(FRESH, source_hour=source, target_hour=2))}
+    if is_in_doubt:
+        rows["journal", SILENCE] = IN_DOUBT
+    me = Signatory(CLUSTER.spec, replace(CLUSTER.own(0), has_signed=True), rows, 12)
+    assert [silent_until(row) for row in me.start()] == ([4] if is_in_doubt else [])
+    assert me.silence(V.at(V.genesis, 40)) == silence
+    assert me.unconfirmed(V.at(V.genesis, 40)) == (silence is not None)
+    assert me.silence(V.at(FIRST, 40)) is None
 
 
 def test_unreferenced_era_keys_are_retired() -> None:

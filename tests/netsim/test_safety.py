@@ -11,14 +11,31 @@ from consensus.machine import signatory
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.restore_wait import missing_confirmations
 from consensus.machine.signatory import Signatory
+from consensus.machine.signing_journal import FRESH
+from consensus.params import MAINNET
+from consensus.records import pack
 from netsim.__main__ import BROKE, HELD, main
+from netsim.consensus import checkpoints, repairs
 from netsim.consensus.clubs import partition
 from netsim.consensus.random_clubs import EPOCH_MS, SCENARIO
 from netsim.consensus.safety import run_clubs
 from netsim.consensus.scenarios import AgreementStage, stage
 from netsim.engine import replay
 from netsim.engine.checks import judge
-from netsim.engine.fault_types import Admit, Backup, Crash, Cut, Fault, Gone, Join, Leave, Restore, WrongClock
+from netsim.engine.fault_types import (
+    Admit,
+    Backup,
+    Crash,
+    Cut,
+    Fault,
+    FetchCheckpoint,
+    Gone,
+    Join,
+    Leave,
+    Repair,
+    Restore,
+    WrongClock,
+)
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.scenarios import recipe
 from node.overlay.consensus import clocks
@@ -161,6 +178,70 @@ def test_founder_hands_over_to_friends_who_joined_later() -> None:
     made = live(1, 3, 20, *events, Leave(0, 10 * EPOCH_MS), rules=3, vrf=1)
     assert_finalises(made)
     assert [node.up for node in made.world.nodes] == [False, True, True]
+
+
+def test_repaired_voter_that_signs_twice_is_noticed(monkeypatch):
+    cuts = partition("split", 6 * EPOCH_MS, 3 * EPOCH_MS, [0, 1], [2])
+    events = (*cuts, Repair(2, 6 * EPOCH_MS + 1, 1_000, forgets_ms=4 * EPOCH_MS))
+    club = live(1, 3, 14, *events, founders=3, rules=3)
+    assert_finalises(club)
+    assert club.world.counts["restored nodes that voted again"] == 1
+    monkeypatch.setattr(repairs, "IN_DOUBT", pack(FRESH))
+    assert failed_check(live(1, 3, 14, *events, founders=3, rules=3)) == "SignsOnce"
+
+
+@pytest.mark.parametrize("forgets_ms", [0, 3 * EPOCH_MS])
+def test_repair_that_loses_the_only_copy_of_a_justified_checkpoint(forgets_ms):
+    voted = 4 * EPOCH_MS + MAINNET.slot_ms + MAINNET.vote_ms + 5_000
+    events = (Crash(1, voted, 2 * EPOCH_MS), Repair(0, 6 * EPOCH_MS, 1_000, forgets_ms))
+    club = live(1, 2, 15, *events, founders=2, rules=3)
+    assert club.broken is None
+    # An intact journal forbids every vote on the remaining branch.
+    assert (club.behind() <= 3) == bool(club.world.counts["forgotten votes surrounded"]) == bool(forgets_ms)
+
+
+@pytest.mark.parametrize("forgets_ms", [0, 2 * EPOCH_MS])
+def test_needed_voter_returns_by_checkpoint_after_a_repair(forgets_ms):
+    events = (Repair(1, 10 * EPOCH_MS, 1_000, forgets_ms), FetchCheckpoint(1, 10 * EPOCH_MS + 1_001))
+    club = live(1, 2, 18, *events, founders=2, rules=3)
+    assert_finalises(club)
+    assert club.world.counts["checkpoints that skipped blocks"] == 1
+
+
+@pytest.mark.parametrize(
+    ("absence", "pruned"),
+    [
+        (Crash(1, 10 * EPOCH_MS, 7 * EPOCH_MS), 0),
+        (Crash(1, 10 * EPOCH_MS, 7 * EPOCH_MS), 1),
+        (Repair(1, 10 * EPOCH_MS, 7 * EPOCH_MS), 1),
+        (Join(1, 17 * EPOCH_MS), 0),
+    ],
+    ids=["returning", "returning to pruned peers", "repaired", "invited"],
+)
+def test_accepted_checkpoint_of_another_history_is_noticed(monkeypatch, absence, pruned):
+    events = (absence, FetchCheckpoint(1, 17 * EPOCH_MS + 1, pruned, forged=1))
+    club = live(1, 2, 19, *events, rules=3)
+    assert_finalises(club)
+    assert club.world.counts["checkpoints that skipped blocks"] == 1
+    monkeypatch.setattr(checkpoints, "check_lineage", lambda *_evidence: None)
+    broken = live(1, 2, 19, *events, rules=3).broken
+    assert broken.check == "KeepsHistory"
+    assert "does not descend from its last final block" in broken.sentence
+
+
+@pytest.mark.parametrize(
+    "event", [Repair(0, 1, 0), Repair(0, 1, 1, forgets_ms=-1), Repair(0, 1, 1, keeps_chain=2), FetchCheckpoint(0, 1, 2)]
+)
+def test_invalid_repairs_are_refused(event):
+    with pytest.raises(InvalidPlanError, match="must"):
+        live(1, 2, 10, event)
+
+
+def test_random_clubs_with_repairs_are_safe_and_recover(capsys):
+    assert main(["safety", "--repairs", "--runs", "8", "--json"]) == HELD
+    happened = json.loads(capsys.readouterr().out)["happened"]
+    assert happened["repairs that lost part of a voting record"]
+    assert happened["checkpoints that skipped blocks"]
 
 
 def test_node_cannot_crash_before_it_joins() -> None:
