@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from blake3 import blake3
 
@@ -20,7 +20,6 @@ from consensus.ids import Digest, NodeId
 from node.exits import UnavailableError, UsageError, reason
 from node.files.failures import clear_failure, load_failures
 from node.files.state_file import OnDamage, StateFile
-from node.home.data_directory import Home
 from node.home.mounts import missing_mount, unmounted_message
 from node.home.ownership import as_owner
 from node.store.chunks.replicas import MARKER, ReplicaFiles, read_optional, replica_path
@@ -33,6 +32,31 @@ GLITCHES: Final = 3
 GLITCH_WINDOW_S: Final = 3600
 """A disk is failing if it has had GLITCHES errors in this time, even though none of them lasted."""
 CLAIM: Final = "`lucid-node store claim-replicas`"
+
+
+class _Settings(Protocol):
+    @property
+    def replicas_at(self) -> str:
+        """The value of `store.replicas_at`."""
+
+
+class ReplicaHome(Protocol):
+    """The parts of a data directory that locate its replicas."""
+
+    @property
+    def path(self) -> Path:
+        """The data directory."""
+
+    @property
+    def replicas(self) -> Path:
+        """The default replica directory."""
+
+    @property
+    def replica_location(self) -> Path:
+        """The file that stores the location."""
+
+    def config(self) -> _Settings:
+        """Read the current settings. Raises CommandError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +85,7 @@ REPLICA_LOCATION: Final = StateFile(
 )
 
 
-def load_location(home: Home) -> ReplicaLocation:
+def load_location(home: ReplicaHome) -> ReplicaLocation:
     """Return the stored location, or else the likely one. Raises the errors of `Home.config`."""
     if (location := REPLICA_LOCATION.read(home.replica_location)) is not None:
         return location
@@ -72,17 +96,17 @@ def load_location(home: Home) -> ReplicaLocation:
     return ReplicaLocation("")
 
 
-def save_location(home: Home, location: ReplicaLocation) -> None:
+def save_location(home: ReplicaHome, location: ReplicaLocation) -> None:
     """Store the location durably. Raises OSError."""
     durable.replace(home.replica_location, json.dumps({**asdict(location), "check": _checksum(location)}).encode())
 
 
-def directory_of(home: Home, setting: str) -> Path:
+def directory_of(home: ReplicaHome, setting: str) -> Path:
     """Return the directory that a value of `store.replicas_at` stands for."""
     return Path(setting) if setting else home.replicas
 
 
-def replica_directory(home: Home) -> Path:
+def replica_directory(home: ReplicaHome) -> Path:
     """Return the directory that holds the replicas now."""
     try:
         return directory_of(home, load_location(home).current)
@@ -90,7 +114,7 @@ def replica_directory(home: Home) -> Path:
         return home.replicas
 
 
-def replica_directories(home: Home) -> set[Path]:
+def replica_directories(home: ReplicaHome) -> set[Path]:
     """Return every directory in which the daemon may have to write replicas, including both ends of a move."""
     location = load_location(home)
     settings = (location.current, location.other, home.config().replicas_at)
@@ -111,7 +135,7 @@ def _is_intact(marker: bytes) -> bool:
 class ReplicaDisk:
     """The replica disk of one node. It keeps `files` on the right directory, and paused while that is unusable."""
 
-    def __init__(self, home: Home, node: NodeId, files: ReplicaFiles) -> None:
+    def __init__(self, home: ReplicaHome, node: NodeId, files: ReplicaFiles) -> None:
         self.home = home
         self.files = files
         self.marker = files.marker = _marker_of(node)
@@ -233,7 +257,7 @@ class ReplicaDisk:
         return f"the replica disk at {self.files.folder} {state}, so storing for other members is paused: {remedy}"
 
 
-def claim_replica_directory(home: Home, node: NodeId) -> Path:
+def claim_replica_directory(home: ReplicaHome, node: NodeId) -> Path:
     """Use the configured directory as it is, and give up the replicas elsewhere. Raises CommandError, OSError."""
     configured = home.config().replicas_at
     folder = directory_of(home, configured)
