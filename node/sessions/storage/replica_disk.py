@@ -172,8 +172,8 @@ class ReplicaDisk:
         """Write this node's marker. Raises UnavailableError if the directory is unsuitable, and OSError."""
         self._refuse_foreign(folder)
         mount = missing_mount(folder)
-        if mount not in {None, missing_mount(self.home.path)} and not any(folder.glob("??/*.replica")):
-            raise UnavailableError(unmounted_message(folder, mount or folder))
+        if mount is not None and mount != missing_mount(self.home.path) and not any(folder.glob("??/*.replica")):
+            raise UnavailableError(unmounted_message(folder, mount))
         is_default = folder.resolve() == self.home.replicas.resolve()
         if not is_default and folder.resolve().is_relative_to(self.home.path.resolve()):
             raise UnavailableError(f"{folder} is inside the data directory: change store.replicas_at")
