@@ -145,7 +145,7 @@ class StatusApi:
             "holders_outdated": len(outdated),
             **cast(calls.ReplicaCounts, daemon.peer.replicate.inventory.totals.holding_json()),
             "replica_bytes_most": daemon.capacity,
-            **cast(calls.DiskSpace, daemon.replicas.disk(daemon.opened.home.path)),
+            **cast(calls.DiskSpace, daemon.replicas.disk(daemon.control.home)),
             "leaving": daemon.offering.is_leaving,
             "excluded": agreement is not None
             and is_excluded(agreement.participant.next()[0].checkpoint.roster, daemon.me),

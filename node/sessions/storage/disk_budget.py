@@ -5,11 +5,10 @@ The databases, the node's own chunks and the replicas can each be on a different
 
 import os
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
-from node.home.data_directory import Home
 from node.home.disks import is_same_disk
-from node.sessions.storage.replica_disk import replica_directory
+from node.sessions.storage.replica_disk import ReplicaHome, replica_directory
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA
 
@@ -17,12 +16,28 @@ HEADROOM_BYTES: Final = 1_000_000_000
 """Space for new recordings and blocks during the hours that handing over replicas takes: at most a tenth of a disk."""
 
 
-def budgeted_replicas(home: Home) -> ReplicaFiles:
+class BudgetedHome(ReplicaHome, Protocol):
+    """The parts of a data directory that compete with replicas for space."""
+
+    @property
+    def chain(self) -> Path:
+        """The directory of the chain database."""
+
+    @property
+    def store(self) -> Path:
+        """The directory of the store."""
+
+    @property
+    def chunks(self) -> Path:
+        """The directory of the node's own chunks."""
+
+
+def budgeted_replicas(home: BudgetedHome) -> ReplicaFiles:
     """Return a node's replica files, which leave the space that the node needs on their disk."""
     return ReplicaFiles(replica_directory(home), lambda folder: own_needs(home, folder))
 
 
-def own_needs(home: Home, folder: Path) -> int:
+def own_needs(home: BudgetedHome, folder: Path) -> int:
     """Return the free bytes that the node needs on a directory's disk, besides the reserve. Raises OSError."""
     databases = [path for path in (home.chain, home.store) if shares_space(path, folder)]
     if not databases and not shares_space(home.chunks, folder) and not shares_space(home.path, folder):
