@@ -18,6 +18,7 @@ from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
 from node.home.peer_names import PEER_NAME
+from node.home.replica_location import REPLICA_LOCATION
 from node.jobs.directory import JOB, JOB_ERROR
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
@@ -35,7 +36,6 @@ from node.search.index_files import SEARCH_REVISION
 from node.sessions.backup_receipts import RECEIPT
 from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.storage.offload import OFFLOAD_POSITION
-from node.sessions.storage.replica_disk import REPLICA_LOCATION
 from node.sessions.storage.store_location import STORE_MOVE
 from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES

@@ -18,11 +18,11 @@ from node.exits import UnavailableError, UsageError
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.disks import mounted_disks
+from node.home.replica_location import replica_directories
 from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
-from node.sessions.storage.replica_disk import replica_directories
 from pipeline import durable
 from pipeline.programs import python_command
 from pipeline.system_packages import missing_program

@@ -19,9 +19,10 @@ from node.console import format_time, size
 from node.exits import CommandError
 from node.files.failures import load_failures
 from node.home.data_directory import Home, display
+from node.home.replica_location import replica_directory
 from node.network_spec.membership import joined_network
 from node.sessions.storage.disk_budget import budgeted_replicas, copy_bytes, shares_space
-from node.sessions.storage.replica_disk import DISK_FAILURE, replica_directory
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.chunks.files import ChunkFiles
 from node.store.compaction import SPARE_BYTES, has_space
 from pipeline import stores

@@ -18,6 +18,7 @@ from node.files.failures import load_failures
 from node.health.finality import is_waiting
 from node.health.voter_changes import describe_handover
 from node.home.data_directory import Home
+from node.home.replica_location import load_location
 from node.joining.enrolment import (
     FINISH_MOVE,
     FetchedNetwork,
@@ -39,7 +40,7 @@ from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.storage.replica_disk import DISK_FAILURE, load_location
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sessions.storage.tiers import chunks_of
 from node.store import StoreBusyError
 from node.store.reading import has_store

@@ -23,6 +23,7 @@ from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
 from node.files.failures import clear_failure
 from node.home.data_directory import Home
+from node.home.replica_location import replica_directory
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import former_network_file, joined_network, read_next_network
@@ -32,7 +33,7 @@ from node.sessions.deletions.queries import LEAVING
 from node.sessions.index.editions import editions_of
 from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.replicas.placement import PLACEMENTS
-from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE, replica_directory
+from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE
 from node.sessions.storage.tiers import chunks_of
 from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows

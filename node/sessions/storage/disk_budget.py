@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from node.home.disks import is_same_disk
-from node.sessions.storage.replica_disk import ReplicaHome, replica_directory
+from node.home.replica_location import ReplicaHome, replica_directory
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA
 

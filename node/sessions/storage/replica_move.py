@@ -12,7 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from node.exits import UnavailableError
-from node.sessions.storage.replica_disk import ReplicaDisk, ReplicaLocation, directory_of, load_location
+from node.home.replica_location import ReplicaLocation, directory_of, load_location
+from node.sessions.storage.replica_disk import ReplicaDisk
 from node.store.chunks.replicas import FILE_NAME, MARKER, RESERVE_BYTES, marked_directory, read_optional
 from pipeline import durable
 from pipeline.stores import free_bytes

@@ -26,6 +26,7 @@ from node.backup.last_run import save_check
 from node.files.failures import report_failure
 from node.health.monitor import check_once
 from node.home.data_directory import Home
+from node.home.replica_location import ReplicaLocation, save_location
 from node.jobs.directory import new_job, update_record
 from node.joining.enrolment import FetchedNetwork
 from node.joining.sync.trusted_block import write_trusted_block
@@ -43,7 +44,6 @@ from node.runtime.entrypoint import explain
 from node.sessions.open_home import open_for_writing
 from node.sessions.storage import store_location
 from node.sessions.storage.offload import ChunkOffloader, _Position
-from node.sessions.storage.replica_disk import ReplicaLocation, save_location
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.transport_setup import onion_keys, onion_seed

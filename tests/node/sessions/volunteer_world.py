@@ -11,11 +11,12 @@ import trio.testing
 from consensus.merkle import segment_root
 from node.files.failures import load_failures
 from node.home.data_directory import Home
+from node.home.replica_location import replica_directory
 from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import Serve, WithdrawChunk
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.disk_upkeep import DiskUpkeep
-from node.sessions.storage.replica_disk import DISK_FAILURE, ReplicaDisk, replica_directory
+from node.sessions.storage.replica_disk import DISK_FAILURE, ReplicaDisk
 from node.store.chunks.replicas import ReplicaFiles, replica_path
 from tests.node.overlay.replica_world import World, node_id
 
