@@ -32,7 +32,7 @@ from node.store.damage import CRASHED, DatabaseDamagedError, listening_for_damag
 from node.store.inspection import Inspection
 from node.store.integrity import DATA, REDO_MAGIC
 from node.store.lmdb import owning
-from node.store.repair_history import DAY_MS, Repair, load_repairs, save_repairs
+from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_repairs
 from node.store.rows import encode
 from node.store.salvage import LAST, UNSALVAGED, replace_database
 from pipeline.child import child
@@ -280,7 +280,7 @@ class SelfRepair:
     def _record(self, part: str, message: str) -> None:
         self._log.warning("data.repaired", part=part, reason=message)
         queue_alert(self._home, Alert("DataRepaired", message))
-        self._repairs.append(Repair(wall_ms(), part))
+        self._repairs.append(PastRepair(wall_ms(), part))
         with reporting_failure(self._home.path, "repairs", "cannot count the repairs"):
             save_repairs(self._home.path, self._repairs)
 

@@ -13,27 +13,27 @@ FAILING_REPAIRS: Final = 3
 """A disk counts as failing after this many repairs within REMEMBERED_DAYS."""
 
 
-class Repair(NamedTuple):
+class PastRepair(NamedTuple):
     """One repair."""
 
     time_ms: int
     part: str
 
 
-def _parse(data: bytes) -> list[Repair]:
-    return [Repair(int(time_ms), part) for time_ms, part in map(str.split, data.decode().splitlines())]
+def _parse(data: bytes) -> list[PastRepair]:
+    return [PastRepair(int(time_ms), part) for time_ms, part in map(str.split, data.decode().splitlines())]
 
 
 REPAIRS: Final = StateFile("store/repairs", _parse, OnDamage.REBUILD, "earlier repairs are not counted")
 
 
-def load_repairs(root: Path, now: int) -> list[Repair]:
+def load_repairs(root: Path, now: int) -> list[PastRepair]:
     """Return the repairs of the last REMEMBERED_DAYS, oldest first."""
     repairs = REPAIRS.read(root / REPAIRS.pattern) or ()
     return [repair for repair in repairs if abs(now - repair.time_ms) < REMEMBERED_DAYS * DAY_MS]
 
 
-def save_repairs(root: Path, repairs: Sequence[Repair]) -> None:
+def save_repairs(root: Path, repairs: Sequence[PastRepair]) -> None:
     """Replace the stored repairs. Raises OSError."""
     durable.replace(root / REPAIRS.pattern, "".join(f"{time_ms} {part}\n" for time_ms, part in repairs).encode())
 

@@ -16,7 +16,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.store.integrity import DATA
 from node.store.reading import read_only
-from node.store.repair_history import Repair, save_repairs
+from node.store.repair_history import PastRepair, save_repairs
 from node.store.rows import encode, row_key
 from pipeline.clock import wall_ms
 from tests.node.store.corruption import flip_bit, zero_pages
@@ -125,7 +125,7 @@ async def test_node_that_has_used_its_attempts_sends_its_alert_and_stops_on_a_si
     home = Home(homes.path(VOTER))
     async with homes.daemon(VOTER):
         await homes.until(VOTER, bool)
-    save_repairs(home.path, [Repair(wall_ms(), "store")] * 3)
+    save_repairs(home.path, [PastRepair(wall_ms(), "store")] * 3)
     os.truncate(home.store / DATA, 100)
     async with homes.daemon(VOTER) as daemon:
         (stored,) = await awaited("alert", lambda: load_alerts(home, "told"))

@@ -261,3 +261,36 @@ def test_participant_receives_only_its_own_rows() -> None:
         ("logs", (1,)): b"3",
     }
     assert participant_rows(rows) == {("branches", (b"x",)): b"1", ("journal", ("signed", b"k")): b"2"}
+
+
+def test_damaged_final_block_is_requested_from_each_peer_until_one_sends_it():
+    cluster = Cluster(1)
+    cluster.run(12 * cluster.rules.spec.params.hour_slots)
+    source = cluster.up[0]
+    name = source.participant.finalised.past.at(2)
+    rows = source.rows | {("blocks", (name,)): b"damaged"}
+    participant = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, rows)
+    me = Agreement(participant, StubExecution(), count(1).__next__)
+    me.start(cluster.now)
+    for peer in (A, B):
+        me.on_peer_up(cluster.now, peer)
+    assert participant.block(name) is None
+
+    timer = ("agreement", "early")
+    (first,) = me.on_timer(cluster.now, timer)
+    assert me.on_frame(cluster.now, first.peer, pack(BlockAnswer(())), first.exchange) == []
+    assert me.on_timer(cluster.now, timer) == []
+    later = cluster.now + participant.params.hour_slots * SLOT
+    ((peer, _, question, exchange, *_),) = me.on_timer(later, timer)
+    assert peer != first.peer
+    (write,) = me.on_frame(later, peer, source.participant.serve_blocks(question), exchange)
+    rows[write.table, write.key] = write.value
+    assert participant.block(name) is not None
+    assert me.on_timer(later + SLOT, timer) == []
+
+
+def test_block_without_a_verdict_is_executed_again_and_blames_nobody(cluster):
+    participant = member(cluster).participant
+    for _ in range(2):
+        _, (execution,) = participant.on_sync_response(cluster.now, A, answer(cluster, 0, 1))
+        assert participant.on_payload_executed(cluster.now, execution.call, valid=None) == []
