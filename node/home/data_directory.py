@@ -113,7 +113,7 @@ class Home:
     replicas = _HomePath("replicas")
     """Directory of the chunks stored for other nodes, unless `store.replicas_at` names another."""
     replica_location = _HomePath("replicas.location")
-    """Where those chunks are now (node/sessions/storage/replica_disk)."""
+    """Where those chunks are now (node/home/replica_location)."""
     timestamps = _HomePath("timestamps")
     """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
     search_lock = _HomePath("search.lock")

@@ -32,7 +32,7 @@ from node.overlay.replica_protocol.host_messages import (
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas import survey
-from node.sessions.replicas.rate_limit import RateLimit
+from node.sessions.replicas.rate_limit import BandwidthLimit
 from node.store.chunks.replicas import ReplicaFiles
 from pipeline.stores import NoSpaceError
 
@@ -64,8 +64,8 @@ class Custodian:
         own_page: OwnPage = lambda _name, _root: None,
         mbit_per_s: int = 0,
     ) -> None:
-        self._sending = RateLimit(mbit_per_s)
-        self._receiving = RateLimit(mbit_per_s)
+        self._sending = BandwidthLimit(mbit_per_s)
+        self._receiving = BandwidthLimit(mbit_per_s)
         self._own_page = own_page
         self._host = host
         self._inventory = inventory

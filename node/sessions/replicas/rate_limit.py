@@ -16,7 +16,7 @@ SLICE_S: Final = 0.05
 """The length of a transfer's turn. Short turns keep the queues in tor and in the router short."""
 
 
-class RateLimit:
+class BandwidthLimit:
     """The rate that all transfers in one direction share. 0 means no limit."""
 
     def __init__(self, mbit_per_s: int) -> None:

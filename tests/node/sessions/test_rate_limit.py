@@ -10,7 +10,7 @@ from node.net.transfer import Readable, Replica, fetch, read_exactly
 from node.overlay.machine import Channel
 from node.overlay.replica_protocol.host_messages import Serve
 from node.sessions.replicas.custodian import Custodian
-from node.sessions.replicas.rate_limit import BYTES_PER_MBIT, RateLimit
+from node.sessions.replicas.rate_limit import BYTES_PER_MBIT, BandwidthLimit
 from tests.node.net.swarms import MemoryRig
 
 DATA = random.Random(1).randbytes(4 * BYTES_PER_MBIT)
@@ -56,7 +56,7 @@ async def test_transfers_share_the_limit_while_votes_and_sessions_pass(nursery, 
 
 
 async def test_oldest_of_many_transfers_finishes_early_and_none_falls_silent(autojump_clock):
-    limit, finished, pauses = RateLimit(1), [], []
+    limit, finished, pauses = BandwidthLimit(1), [], []
 
     async def send(source):
         offset = 0
@@ -75,9 +75,9 @@ async def test_oldest_of_many_transfers_finishes_early_and_none_falls_silent(aut
 
 
 async def test_idle_time_earns_no_burst_and_a_cancelled_wait_costs_nothing(autojump_clock):
-    limit = RateLimit(1)
+    limit = BandwidthLimit(1)
     with trio.move_on_after(100):
         await limit.wait(1000 * BYTES_PER_MBIT)
     await limit.wait(BYTES_PER_MBIT)
-    await RateLimit(0).wait(1 << 40)
+    await BandwidthLimit(0).wait(1 << 40)
     assert trio.current_time() == pytest.approx(101, abs=0.1)
