@@ -17,6 +17,7 @@ from tests.bench import (
     economy,
     engines,
     evm,
+    join,
     largebackup,
     largestore,
     link,
@@ -74,6 +75,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "engines": engines.main,
     "economy": economy.main,
     "largestore": largestore.main,
+    "join": join.main,
     "link": link.main,
     "lookup": lookup.main,
     "office": office.main,
@@ -128,6 +130,9 @@ def main() -> int:
     parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
     parser.add_argument("--minutes", type=_count, default=60, metavar="N", help="club: measured time (default: 60)")
+    parser.add_argument(
+        "--blocks", type=_count, default=20_000, metavar="N", help="join: minting blocks (default: 20000)"
+    )
     parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument(
         "--only",
@@ -215,6 +220,7 @@ def main() -> int:
                     "as_json": options.json,
                 },
                 "club": {"minutes": options.minutes},
+                "join": {"blocks": options.blocks},
                 "office": {"hour": options.hour},
                 "sessions": {"before": options.before},
             }

@@ -96,6 +96,7 @@ def newcomer(folder, handler):
     """Return the syncer of a node at the genesis in slot 10,000, its chain, and the handlers of its events."""
     participant = Mock(params=MAINNET, slot_at=lambda _: 10_000, start_of=int, is_syncing=True)
     participant.head().slot = participant.final.hour = participant.finalised.past.height = 0
+    participant.spec.network = bytes(32)
     chain = Mock(participant=participant, replay_max=5_000, lacks_state=False)
     events = {}
     host = Mock(on_fact=events.__setitem__)

@@ -9,6 +9,7 @@ import pytest
 
 from consensus.history.handover_log import HAND_OVERS
 from node.home.data_directory import Home
+from node.joining.link import read_link
 from node.sessions.storage.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
@@ -23,7 +24,8 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
     with tempfile.TemporaryDirectory(prefix="cp") as name:
         homes = Homes(Path(name))
         timing = "slot_s=1", "hour_slots=3", "era_hours=3", "month_hours=3", "rank_ms=100", "vote_ms=650"
-        homes.make(range(2), *timing)
+        homes.make(range(3), *timing)
+        homes.set(1, "[chain]\nreplay_max = 0\n")
         first, newcomer, file = homes.path(0), homes.path(1), Path(name) / "file.checkpoint"
         settings = (first / "config.toml").read_text()
         # raised to the minimum of two payout periods: 18 blocks
@@ -46,9 +48,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             earned = await typed(first, "earnings")
             assert (earned["begins_block"], sum(month["slots"] for month in earned["months"]) > last) == (0, True)
             async with homes.daemon(1):
-                await awaited(
-                    "peer that keeps too little", lambda: "chain.begins_later" in (newcomer / "log").read_text()
-                )
+                await homes.until(1, lambda reply: "peers have pruned" in str(reply["chain"]["finality"]))
 
         (first / "config.toml").write_text(settings)  # otherwise pruning could overtake a slow new node
         async with homes.daemon(0) as running:
@@ -67,6 +67,24 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             assert saved["bytes"] == file.stat().st_size
             await typed(first, "checkpoint", "load", str(file), "--json", expected=3)  # refused while the daemon runs
             assert running.process.poll() is None
+
+            invitation = (await typed(first, "network", "invite"))["invitation"]
+            assert read_link(invitation).final is not None
+            await typed(homes.path(2), "network", "join", invitation)
+            async with homes.daemon(2):  # it needs no file
+                await homes.until(2, lambda reply: reply["chain"]["final_hour"] > saved["hour"])
+                own = (await typed(homes.path(2), "record", "--input", str(first / "config.toml")))["session"]
+                await poll_until(
+                    homes.path(2), lambda reply: reply["sessions"].get(own, {}).get("state") == "final", "anchors"
+                )
+                later = (await homes.until(0, bool))[-1]["chain"]["final_hour"] + 8
+            await homes.until(0, lambda reply: reply["chain"]["final_hour"] >= later)
+            shutil.rmtree(homes.path(2) / "chain")
+            async with homes.daemon(2):  # the next checkpoint is after its session, whose blocks it fetches again
+                await awaited(
+                    "proof", lambda: lucid(homes.path(2), "verify", own, "--require", "final").returncode == 0
+                )
+            assert (homes.path(2) / "log").read_text().count("checkpoint.installed") == 2
 
             voters = file.with_name("club.voters")
             shown = await typed(newcomer, "checkpoint", "show", str(file), "--voters-out", str(voters), "--json")

@@ -17,7 +17,7 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NodeId
 from consensus.records import pack
 from node.home.data_directory import Home
-from node.joining.sync.install import Outcome, run_worker
+from node.joining.sync.install import WorkerOutcome, run_worker
 from node.joining.sync.protocol import (
     PIECE_BYTES,
     CheckpointOffer,
@@ -71,7 +71,7 @@ async def download(
 
 async def verify_download(
     home: Home, swarm: Swarm, peers: Sequence[NodeId], offer: CheckpointOffer, trusted: Sequence[TrustedBlock]
-) -> tuple[Outcome, str]:
+) -> tuple[WorkerOutcome, str]:
     """Verify a complete file from the genesis and against each trusted block. Raises OSError."""
     path = download_path(home, offer)
     for number, block in enumerate(trusted):

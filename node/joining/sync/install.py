@@ -22,7 +22,7 @@ INSTALLATION: Final = "checkpoint"
 """The activity under which a failed installation is reported."""
 
 
-class Outcome(IntEnum):
+class WorkerOutcome(IntEnum):
     """The exit codes of the checkpoint worker."""
 
     DONE = 0
@@ -33,16 +33,16 @@ class Outcome(IntEnum):
     UNLINKED = 13
 
 
-async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> tuple[Outcome, bytes]:
+async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> tuple[WorkerOutcome, bytes]:
     """Run node/joining/sync/worker, and return its outcome with the result or the reason."""
     command = python_command("node.joining.sync.worker", verb, home.path, file, *arguments)
     with os.fdopen(os.memfd_create("checkpoint"), "rb") as output:
         async with child(command, stdout=output.fileno()) as worker:
             code = await worker.wait()
-        if code not in set(Outcome):
-            return Outcome.FAILED, f"its process ended with status {code}, possibly for lack of memory".encode()
+        if code not in set(WorkerOutcome):
+            return WorkerOutcome.FAILED, f"its process ended with status {code}, possibly for lack of memory".encode()
         output.seek(0)
-        return Outcome(code), output.read()
+        return WorkerOutcome(code), output.read()
 
 
 async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
@@ -50,14 +50,14 @@ async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
     if not home.accepted_checkpoint.exists():
         return
     outcome, output = await run_worker("unpack", home, home.accepted_checkpoint)
-    if outcome is Outcome.DONE:
+    if outcome is WorkerOutcome.DONE:
         unpacked: Any = decode(output)
         height, rows = unpacked
         await store_rows(store, height, [Keep(table, (key,), value) for table, key, value in rows])
         log.info("checkpoint.installed", height=height)
         clear_failure(home.path, INSTALLATION)
         home.accepted_checkpoint.replace(home.offered_checkpoint)  # this node cannot serve the blocks before it
-    elif outcome is Outcome.FAILED:  # a file that has become invalid is only fetched again
+    elif outcome is WorkerOutcome.FAILED:  # a file that has become invalid is only fetched again
         report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.decode()}")
     home.accepted_checkpoint.unlink(missing_ok=True)
 

@@ -5,7 +5,7 @@ import trio
 from node.console import span
 
 
-class Progress:
+class SyncProgress:
     """The measured speed of work that started at `done` units."""
 
     def __init__(self, done: int) -> None:
@@ -34,5 +34,5 @@ class Progress:
 
 
 def describe_progress(percent: int, left_s: int | None) -> str:
-    """Format the result of `Progress.estimate`."""
+    """Format the result of `SyncProgress.estimate`."""
     return f"{percent} % done" + ("" if left_s is None else f", about {span(1000 * left_s)} left")

@@ -18,7 +18,7 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
 from node.chain.follower import Chain
 from node.home.data_directory import Home
-from node.joining.sync.install import Outcome, run_worker
+from node.joining.sync.install import WorkerOutcome, run_worker
 from node.joining.sync.protocol import (
     EXCHANGE_S,
     PAGE_BLOCKS,
@@ -103,7 +103,7 @@ class SyncServer:
         self._next_attempt = trio.current_time() + self._epoch_s / 4
         self._home.sync.mkdir(mode=0o700, exist_ok=True)
         outcome, output = await run_worker("save", self._home, self._home.offered_checkpoint)
-        if outcome is Outcome.DONE:
+        if outcome is WorkerOutcome.DONE:
             self._offer = unpack(CheckpointOffer, output)
         else:
             self._log.info("checkpoint.unavailable", reason=output.decode())

@@ -28,8 +28,8 @@ from node.exits import reason
 from node.files.failures import clear_failure, load_failures, reporting_failure
 from node.home.data_directory import Home
 from node.joining.sync.download import discard_download, download, download_path, verify_download
-from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, Outcome
-from node.joining.sync.progress import Progress, describe_progress
+from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, WorkerOutcome
+from node.joining.sync.progress import SyncProgress, describe_progress
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage, SyncRequest, Wanted, ask_peer
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
 from node.log import EventLog
@@ -83,7 +83,7 @@ class ChainSyncer:
         self._gap: BeginsLater | None = None
         self._problem: OwnProblem | None = None
         self._wrong_chain: OwnProblem | None = None
-        self._replay: Progress | None = None
+        self._replay: SyncProgress | None = None
         self._has_replayed = False
         self._invalid: dict[NodeId, bytes] = {}
         """The last invalid file of each connected peer, which is not downloaded again."""
@@ -104,7 +104,7 @@ class ChainSyncer:
     def _on_block(self, block: NewBlock) -> None:
         self._has_replayed = block.slot < self._slot - self._epoch_slots
         if self._has_replayed:
-            self._replay = self._replay or Progress(block.slot)
+            self._replay = self._replay or SyncProgress(block.slot)
             self._replay.advance(block.slot)
         else:
             self._replay = None
@@ -132,7 +132,7 @@ class ChainSyncer:
         if not self._participant.is_syncing:
             return None
         slot = self._participant.head().slot
-        self._replay = self._replay or Progress(slot)
+        self._replay = self._replay or SyncProgress(slot)
         if self._replay.idle_s < STUCK_S:
             since = format_time(self._participant.start_of(slot))
             return _catching_up(f"from {since}", self._replay.estimate(self._slot))
@@ -236,9 +236,9 @@ class ChainSyncer:
         lowest = self._lowest_useful_height()
         sources = [peer for peer, at in agreeing.items() if at.height >= lowest and self.uses_checkpoints]
         outcomes = await self._try_sources(sources, [*agreeing], lowest, references)
-        if Outcome.DONE in outcomes:
+        if WorkerOutcome.DONE in outcomes:
             return
-        self._may_replay = not is_contested and Outcome.CONFLICT not in outcomes
+        self._may_replay = not is_contested and WorkerOutcome.CONFLICT not in outcomes
         self._is_far_behind = (
             not self._may_replay or self._slot - self._participant.head().slot > self._chain.replay_max
         )
@@ -284,19 +284,19 @@ class ChainSyncer:
 
     async def _try_sources(
         self, sources: Sequence[NodeId], peers: Sequence[NodeId], lowest: float, references: Sequence[TrustedBlock]
-    ) -> set[Outcome]:
+    ) -> set[WorkerOutcome]:
         """Try the checkpoints of these peers in turn, starting with the one that is partly here."""
         outcomes = set()
         for peer, offer in await self._offers(sources):
             if offer.height < lowest or not self._can_continue_from(offer.height):
                 continue
-            outcome = Outcome.INVALID
+            outcome = WorkerOutcome.INVALID
             if offer.size > FILE_BYTES_MAX:
                 self._stop(f"the checkpoint of {peer.hex()[:8]} exceeds {size(FILE_BYTES_MAX)}", "update it")
             elif self._invalid.get(peer) != offer.digest:
                 outcome = await self._fetch(peer, offer, peers, references)
             outcomes.add(outcome)
-            if outcome is Outcome.DONE:
+            if outcome is WorkerOutcome.DONE:
                 break
         return outcomes
 
@@ -318,22 +318,22 @@ class ChainSyncer:
 
     async def _fetch(
         self, peer: NodeId, offer: CheckpointOffer, peers: Sequence[NodeId], references: Sequence[TrustedBlock]
-    ) -> Outcome:
+    ) -> WorkerOutcome:
         self._may_replay = False
         self._log.info("checkpoint.fetching", peer=peer, height=offer.height, bytes=offer.size)
         is_resumed = download_path(self._home, offer).exists()
-        progress: Progress | None = None
+        progress: SyncProgress | None = None
 
         def report(done: int) -> None:
             nonlocal progress
-            progress = progress or Progress(done)
+            progress = progress or SyncProgress(done)
             progress.advance(done)
             how = f"by fetching a checkpoint of {size(offer.size)}"
             self._problem = _catching_up(how, progress.estimate(offer.size, start=0))
 
         if not await download(self._home, self._swarm, peer, offer, report):
             self._stop(f"{peer.hex()[:8]} stopped sending its checkpoint", "keep it running, since it tries again")
-            return Outcome.FAILED
+            return WorkerOutcome.FAILED
         if self._problem is None or self._problem["cause"] != "stuck":
             self._problem = _catching_up("by verifying a checkpoint")
         own = self._position()
@@ -341,17 +341,17 @@ class ChainSyncer:
         outcome, cause = await verify_download(
             self._home, self._swarm, [*dict.fromkeys([peer, *peers])], offer, trusted
         )
-        if outcome is Outcome.DONE and references == [own] and not self._chain.lacks_state:
+        if outcome is WorkerOutcome.DONE and references == [own] and not self._chain.lacks_state:
             await self.before_gap()
-        if outcome is not Outcome.DONE:
-            if outcome is Outcome.INVALID:
+        if outcome is not WorkerOutcome.DONE:
+            if outcome is WorkerOutcome.INVALID:
                 if not is_resumed:  # otherwise this node's disk or another peer may be at fault
                     self._invalid[peer] = offer.digest
                 discard_download(self._home)
             remedy = _LOAD if own.height else f"{_INVITE}, or {_LOAD}"
             self._stop(f"it cannot accept the checkpoint of {peer.hex()[:8]} ({cause})", remedy)
         elif own != self._position():  # the next attempt compares the newer final block
-            return Outcome.UNLINKED
+            return WorkerOutcome.UNLINKED
         else:
             download_path(self._home, offer).replace(self._home.accepted_checkpoint)
             self.accepted.set()

@@ -26,7 +26,7 @@ from node.joining.checkpoint import (
     require_network,
     save_checkpoint,
 )
-from node.joining.sync.install import Outcome
+from node.joining.sync.install import WorkerOutcome
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage
 from pipeline.programs import enter
 
@@ -83,12 +83,12 @@ def main(verb: str, root: str, file: str, *arguments: str) -> int:
     except (LucidError, OSError) as error:
         sys.stdout.write(reason(error) if isinstance(error, OSError) else str(error))
         if isinstance(error, UnlinkedHistoryError):
-            return Outcome.UNLINKED
+            return WorkerOutcome.UNLINKED
         if isinstance(error, ConflictingHistoryError):
-            return Outcome.CONFLICT
-        return Outcome.INVALID if isinstance(error, CheckFailedError) else Outcome.FAILED
+            return WorkerOutcome.CONFLICT
+        return WorkerOutcome.INVALID if isinstance(error, CheckFailedError) else WorkerOutcome.FAILED
     sys.stdout.buffer.write(result)
-    return Outcome.DONE
+    return WorkerOutcome.DONE
 
 
 if __name__ == "__main__":

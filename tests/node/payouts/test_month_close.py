@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,14 +16,16 @@ from consensus.calendar import Timeline
 from consensus.history.ancestry import key_of
 from consensus.ids import Address, Digest, Millis, keccak256
 from consensus.records import pack
+from consensus.replicas.session_events import BUSY
 from consensus.rewards.revenue import USDT
 from node.chain.contract_calls import calldata, pay_lucid
 from node.chain.engine import Engine
 from node.chain.execution.accounts import adopt, values
-from node.chain.execution.evm import Evm, Grant
+from node.chain.execution.evm import Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
+from node.chain.old_blocks import export_receipts, import_payloads
 from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.settings import Config
@@ -183,7 +186,7 @@ def node_from_checkpoint(hall: Hall, number: int) -> Any:
         payload = hall.evm.payload(name) or b""
         evm.execute(*evm.attributes_of(payload), payload)
         evm.follow(name)
-    return SimpleNamespace(executor=Direct(Engine(evm, SPEC)), head=hall.head)
+    return SimpleNamespace(executor=Direct(Engine(evm, SPEC)), head=hall.head, evm=evm)
 
 
 async def test_all_nodes_with_the_chain_compute_the_same_payroll(
@@ -251,6 +254,20 @@ async def test_checkpoint_synced_node_verifies_anothers_payroll_and_continues(tm
             await young.closed(1)  # it signs no payments for an imported payroll
         if number == 5:
             assert await young.closed(2) == second
+
+
+async def test_checkpoint_synced_node_fetches_the_blocks_of_an_earlier_payroll(tmp_path: Path) -> None:
+    hall = history()
+    node = node_from_checkpoint(hall, 9)
+    names = [hall.evm.canonical_hash(number) for number in range(9, 0, -1)]
+    receipts = export_receipts(hall.evm, names, 1 << 20)
+    store = partial(import_payloads, node.evm, node.evm._rows, [BUSY + hall.evm.payload(name) for name in names])
+    for wrong in ([*receipts[1:], receipts[0]], [b"\xff"] * 9, [row.replace(ME, OTHER) for row in receipts]):
+        with pytest.raises(InvalidPayloadError):
+            store(wrong)
+    young = calculator_of(node, tmp_path / "young")
+    young._old_blocks = Mock(fetch=AsyncMock(side_effect=lambda since_s: since_s == 0 and store(receipts)))
+    assert await young.closed(1) == await calculator_of(hall, tmp_path / "whole").closed(1)
 
 
 async def test_wrong_payroll_is_reported_with_the_difference(tmp_path: Path) -> None:

@@ -1,8 +1,10 @@
 """A node restored with its records but not its outbox finds its calls on a real chain and does not resend them."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from consensus.calendar import Timeline
 from consensus.ids import Millis, Network, session_id
@@ -155,6 +157,20 @@ async def test_close_call_of_a_different_manifest_is_not_adopted(lost: NodeRun) 
     await new.blocks(TRIES + 1)
     status = new.anchoring.status(SESSION)
     assert (status["opened"]["state"], status["closed"]["state"]) == ("final", "failed")
+
+
+async def test_calls_before_local_chain_start_are_found_once_their_blocks_arrive(lost, nursery, autojump_clock):
+    await lost.blocks(2)
+    whole = lost.hall.executor
+    lost.hall.executor = node_from_checkpoint(lost.hall, lost.hall.final_number - 1).executor
+    new = await NodeRun(lost.hall, DAY_MS).store_records()
+    new.anchoring.old_blocks = SimpleNamespace(is_pending=lambda _since_s: lost.hall.executor is not whole)
+    nursery.start_soon(new.anchoring.run)
+    await trio.sleep(2 * SLOT_MS / 1000)
+    assert new.anchoring.status(SESSION) is None
+    lost.hall.executor = whole
+    await trio.sleep(2 * SLOT_MS / 1000)
+    assert (await new.known_state(), new.sent) == (await lost.known_state(), 6)
 
 
 async def test_nothing_is_sent_for_session_closed_before_local_chain_start(lost: NodeRun) -> None:
