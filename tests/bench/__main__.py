@@ -17,6 +17,7 @@ from tests.bench import (
     economy,
     engines,
     evm,
+    idle_member,
     join,
     largebackup,
     largestore,
@@ -78,6 +79,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "join": join.main,
     "link": link.main,
     "lookup": lookup.main,
+    "member": idle_member.main,
     "office": office.main,
     "page": page.main,
     "payday": payday.main,
@@ -100,7 +102,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
 `play` needs browsers and several GB. Simulating 1,000 nodes takes minutes, and 10,000 an hour. `economy` simulates a
 month of 1,000 nodes, and `disk` runs five daemons for 15 minutes. `striping` and `tor` start private Tor networks.
 `net` runs all of NET, with 20 to 50 processes each. `tests` runs the whole test suite, and `club` twelve
-daemons for an hour.
+daemons for an hour, `member` six.
 """
 
 
@@ -129,7 +131,9 @@ def main() -> int:
     )
     parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
-    parser.add_argument("--minutes", type=_count, default=60, metavar="N", help="club: measured time (default: 60)")
+    parser.add_argument(
+        "--minutes", type=_count, default=60, metavar="N", help="club, member: measured time (default: 60)"
+    )
     parser.add_argument(
         "--blocks", type=_count, default=20_000, metavar="N", help="join: minting blocks (default: 20000)"
     )
@@ -221,6 +225,7 @@ def main() -> int:
                 },
                 "club": {"minutes": options.minutes},
                 "join": {"blocks": options.blocks},
+                "member": {"minutes": options.minutes},
                 "office": {"hour": options.hour},
                 "sessions": {"before": options.before},
             }
