@@ -183,10 +183,10 @@ class HostedOnions:
             self._judge(f"{what} {onion}", "")
         return True
 
-    def probe_now(self) -> None:
-        """Probe all services immediately."""
+    def probe_now(self, delay_s: float = 0) -> None:
+        """Probe all services, immediately or within `delay_s`."""
         for served in self._served.values():
-            self._schedule_probe(served, trio.current_time())
+            self._schedule_probe(served, trio.current_time() + delay_s)
 
     def request_probe(self, onion: Onion) -> None:
         """Probe one service soon. Requests are spaced, so that clients can neither use up circuits nor restart tor."""
@@ -314,8 +314,8 @@ class HostedOnions:
             try:
                 await trio.aclose_forcefully(await self._dial(onion, port, PROBE))
             except DialFailedError as error:
-                if error.code == BACKEND_REFUSED:  # tor itself is working
-                    why = f"nothing is listening behind port {port} of this node's onion service"
+                if error.code == BACKEND_REFUSED:  # also SOCKS's general failure; neither calls for republishing
+                    why = f"nothing is listening behind port {port} of this node's onion service, or tor was cut off"
                 else:
                     times = failed + 1
                     why = f"this node's onion service could not be reached, {times} times in a row: {error}"

@@ -289,6 +289,8 @@ class SupervisedTor:
         if not self._cut_off:
             self._patience = 1
             self._set_problem(RELAYS, "")
+            if cut_off:  # the introduction points may not have survived, but tor gets time to replace them
+                self._ours.probe_now(self._limits.reprobe_s)
             if cut_off and self._process is None:
                 self._ours.republish()  # tor has reconnected but still relies on its old introduction points
             return

@@ -396,6 +396,16 @@ async def test_outage_shows_before_the_probe_fails_and_lasts_until_one_succeeds(
         assert (len(dialled), len(fake.streams)) == (7, 2)  # reconnecting to tor alone did not end the outage
 
 
+async def test_address_is_probed_after_the_relays_return(autojump_clock):
+    async with scripted([bytes(32)]) as (tor, fake, script):
+        onion = await tor.serve(OnionService(bytes(32), {80: NOWHERE}))
+        script.has_traffic, script.relays = False, set()
+        await until(tor, lambda status: onion in status.outages)
+        script.has_traffic, script.relays = True, {"$A", "$B"}
+        await trio.sleep(90)
+        assert sent(fake, "HSFETCH") == 1
+
+
 async def test_descriptor_check_waits_for_slow_directories(
     autojump_clock: trio.testing.MockClock,
 ) -> None:

@@ -160,3 +160,12 @@ async def test_only_an_operator_gets_verification_codes(tmp_path: Path, scope: S
         answers.append(await client.get("/api/v1/events?only=desk"))
     for answer in answers:
         assert (GUEST["node"] in answer.text, "939 462" in answer.text) == (True, scope is Scope.OPERATE)
+
+
+async def test_outage_of_a_link_is_shown_without_a_job_and_while_a_guest_is_connected(tmp_path):
+    async with served(tmp_path) as (client, accounts, node):
+        await signed_in(client, accounts)
+        node.shared = [DESK | {"reachability": "unreachable", "problem": "no <relay>"}]
+        page = (await client.get("/remote")).text
+        assert "guests cannot join or return" in page
+        assert "No &lt;relay&gt;" in page
