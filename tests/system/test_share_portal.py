@@ -209,7 +209,8 @@ async def test_guest_works_on_the_chosen_monitor_before_and_after_a_lock(
 ) -> None:
     async def check_input() -> None:
         await guest.may_use("keyboard", "mouse")
-        await guest.play(["m", 300, 400], *CLICK, ["t", "Hello"])
+        await guest.resume()
+        await guest.play(["t", "Hello"])
         await awaited("text", lambda: desktop.typed() == "Hello")
         assert desktop.clicks() == [(1, True, 300, 400, 1), (1, False, 300, 400, 1)]
         desktop.forget_input()
