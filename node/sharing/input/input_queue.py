@@ -16,7 +16,7 @@ from node.sharing.input.input_stream import BREAK, FETCH, RESUME_S, SETTLE, Inpu
 from pipeline.proofs.rights import Right
 
 AGE_MAX_S: Final = 20.0
-"""The time from the frame that a guest saw to the moment at which the guest's input is applied."""
+"""The time from a guest's action until it is applied. The frame that the guest saw can be up to twice as old."""
 UPLOAD_AGE_MAX_S: Final = 120.0
 """The same for input that has waited for the upload of a pasted image or of pasted files."""
 LATE_S: Final = 2.0
@@ -190,7 +190,8 @@ class InputQueue:
         """Return whether the first waiting event is too old to be applied."""
         event, stamp = stream.waiting[0]
         follows_upload = event.kind == "u" or stamp.seen_at < stream.uploaded_at > now - AGE_MAX_S
-        return now - stamp.seen_at > (UPLOAD_AGE_MAX_S if follows_upload else AGE_MAX_S)
+        age = now - stamp.seen_at - min(stamp.shown_s, AGE_MAX_S)
+        return age > (UPLOAD_AGE_MAX_S if follows_upload else AGE_MAX_S)
 
     def _drag_obstacle(self, stream: InputStream, refusals: Mapping[Right, str]) -> str:
         if stream is not self.dragging:

@@ -45,6 +45,8 @@ class Stamp(NamedTuple):
     """Why each right could not be used on arrival. A later grant does not revive the input."""
     held: set[Right]
     made_at: float | None = None
+    shown_s: float = 0.0
+    """How long that frame had been shown, at least. All that is typed during a stall has the same frame."""
     waived: frozenset[Right] = frozenset()
     """The rights whose events are ignored without a loss."""
 
@@ -81,6 +83,8 @@ class InputStream:
         """Whether the guest has moved the mouse since the screen was last woken."""
         self.round_trip = 0.0
         """The age that input has on this connection even if nothing holds it up."""
+        self._first_on_frame = (-inf, 0.0)
+        """`seen_at` and `made_at` of the first entry for which the guest saw the latest frame."""
         self.uploaded_at = -inf
         self.is_upload_refused = False
         """Whether pasted files have arrived but are not on the clipboard, which the viewer cannot know."""
@@ -101,6 +105,10 @@ class InputStream:
             self._break(TOO_MANY if self._size > WAITING_MAX else INCOMPLETE, stamp)
             return
         self._received, self.heard_at = number, stamp.arrived_at
+        if stamp.made_at is not None:
+            if stamp.seen_at != self._first_on_frame[0]:
+                self._first_on_frame = stamp.seen_at, stamp.made_at
+            stamp = stamp._replace(shown_s=max(0, stamp.made_at - self._first_on_frame[1]))
         stamp = stamp._replace(waived=frozenset(self.waived - stamp.held))
         for event in events:
             self._append(event, stamp)

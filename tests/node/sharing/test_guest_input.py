@@ -342,3 +342,12 @@ def test_rdp_devices_return_only_after_the_guest_has_stopped():
     gate.note_presses(Presses(key, Counter()), CONTROL, 10)
     gate.connect(30)
     assert not gate.usable(CONTROL)
+
+
+async def test_keys_typed_on_one_frame_age_separately_but_not_for_ever():
+    async with visit() as (stage, viewer):
+        frozen = {"seen": stage.frame}
+        for key in "abcd":
+            await viewer.send(viewer.make(["t", key]) | frozen)
+            await trio.sleep(15)
+        assert (stage.typed, viewer.lost) == ("abc", input_queue.TOO_OLD)
