@@ -11,7 +11,7 @@ from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_form
 from node.commands.options import CommandParser, not_logged
 from node.commands.traffic_text import traffic_lines
 from node.console import Console, format_count, format_time, size
-from node.exits import DONE, UNAVAILABLE
+from node.exits import DONE, UNAVAILABLE, USAGE
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
 from node.health.finality import describe_finality
@@ -64,7 +64,9 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     if status["running"] and (notice := restart_notice(status)):
         console.warn(notice)
     console.result(status if status["network"] else {**status, "network": None, "network_id": None})
-    return DONE if status["running"] and not status["network_damage"] else UNAVAILABLE
+    if status["network_damage"]:
+        return USAGE
+    return DONE if status["running"] else UNAVAILABLE
 
 
 def _running_lines(

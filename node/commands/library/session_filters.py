@@ -60,7 +60,7 @@ def matching_sessions(
         _warn_of_local_time(console, rows, list_sessions(sessions, in_local_time, caller.unlock).rows)
     if not rows:
         if args.since is not None and args.until is not None and args.since >= args.until:
-            raise UsageError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)
+            raise NotFoundError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)
         raise NotFoundError("no session matches: `lucid-node sessions` lists all", ErrorId.SESSION_NOT_FOUND)
     return rows
 

@@ -116,5 +116,5 @@ def test_hold_says_what_it_did_and_why_nothing_matches(machine):
     machine.run("hold", session := machine.record())
     for expected in ("was released", "is not on hold"):
         assert expected in output_of(machine, "hold", session, "--release", "--reason", "settled")
-    assert machine.run("hold", "--since", "2021-01-01", "--until", "2020-01-01").code == 2
+    assert machine.run("hold", "--since", "2021-01-01", "--until", "2020-01-01").result["error_id"] == "dates_reversed"
     assert machine.run("hold", "--until", "2020-01-01").result["error_id"] == "session_not_found"
