@@ -21,7 +21,7 @@ from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import genesis_trust
 from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
-from node.files.failures import clear_failure
+from node.files.failures import clear_failure, load_failures
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import former_network_file, joined_network, read_next_network
@@ -152,8 +152,9 @@ async def _clear(home: Home, store: Store) -> None:
     await trio.to_thread.run_sync(_empty, home.chain)
     for file in (home.leaving, home.provisional):
         file.unlink(missing_ok=True)
-    for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic"):  # they may never run again
-        clear_failure(home.path, activity)
+    for activity in load_failures(home.path):
+        if activity.partition(".")[0] in {"contacts", "onion", "payout-problem", "payouts-due", "traffic"}:
+            clear_failure(home.path, activity)  # it may never run again
 
 
 async def _put_back(home: Home, store: Store, network: Network) -> None:

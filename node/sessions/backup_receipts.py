@@ -78,7 +78,8 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
 
 
 def _updating(state: Path, title: str) -> AbstractContextManager[None]:
-    return reporting_failure(state.parent, "backup-receipt", f"the list of the sessions at {title} cannot be updated")
+    activity = f"backup-receipt.{_file(state, title).stem}"
+    return reporting_failure(state.parent, activity, f"the list of the sessions at {title} cannot be updated")
 
 
 def load_receipt(state: Path, title: str) -> BackupReceipt | None:

@@ -199,7 +199,8 @@ class DestinationCache:
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
         what = f"the results for the next backup at {self._store.title} cannot be saved"
-        with reporting_failure(self._root, f"backup-{kind}", what) if kind in _NEEDED_NOTES else suppress(OSError):
+        activity = f"backup-{kind}.{self._folder.name}"
+        with reporting_failure(self._root, activity, what) if kind in _NEEDED_NOTES else suppress(OSError):
             if (listed := list(names)) != self.read_note(kind):
                 _replace(self._folder / f"{kind}.json", json.dumps(listed).encode())
 

@@ -21,7 +21,8 @@ def note_problem(folder: Path, period: int, problem: str) -> bool:
     """Store a period's problem, or remove it if `problem` is empty; return whether that is a change."""
     is_change = read_problems(folder).get(period, "") != problem
     path = folder / f"{period}{SUFFIX}"
-    with reporting_failure(folder.parent, "payout-problem", f"the state of payout period {period} cannot be saved"):
+    activity = f"payout-problem.{period}"
+    with reporting_failure(folder.parent, activity, f"the state of payout period {period} cannot be saved"):
         if not problem:
             path.unlink(missing_ok=True)
         elif is_change:

@@ -139,7 +139,8 @@ def test_failed_writes_are_reported_until_a_backup_stores_them(machine, monkeypa
         assert machine.backup().code == 0
         save_check(machine.home.backups, SCRUB, "damage")
     expected = {"backup-access", "backup-destinations", "backup-receipt", "backup-status", "check-result"}
-    assert load_failures(machine.path).keys() == expected | {"backup-lock", "backup-covered"}
+    activities = {activity.partition(".")[0] for activity in load_failures(machine.path)}
+    assert activities == expected | {"backup-lock", "backup-covered"}
     assert machine.backup().code == 0
     assert not load_failures(machine.path)
 

@@ -11,7 +11,7 @@ import pytest
 from node.appliance.installed_versions import Versions
 from node.cli import main
 from node.daemon.features.network_features import ContactsFeature
-from node.exits import UNAVAILABLE, USAGE, CommandError
+from node.exits import USAGE, CommandError
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.check_home import check_state_files
@@ -147,7 +147,8 @@ def test_a_changed_address_request_is_not_mistaken_for_none(tmp_path):
 def test_a_payout_problem_that_cannot_be_stored_is_reported(home):
     (home.payrolls / "1.problem").mkdir(parents=True)
     note_problem(home.payrolls, 1, "no energy")
-    assert list(load_failures(home.path)) == ["payout-problem"]
+    note_problem(home.payrolls, 2, "")
+    assert list(load_failures(home.path)) == ["payout-problem.1"]
     (home.payrolls / "1.problem").rmdir()
     note_problem(home.payrolls, 1, "")
     assert load_failures(home.path) == {}
@@ -171,7 +172,7 @@ def test_a_damaged_record_of_a_signature_stops_further_signing(home):
 
 def test_status_names_a_damaged_network_file_and_shows_the_rest(home, capsys):
     damage(home.network)
-    assert main(["--home", str(home.path), "status"]) == UNAVAILABLE
+    assert main(["--home", str(home.path), "status"]) == USAGE
     output = capsys.readouterr().out
     for line in ("network    unknown", "sessions   0", f"damage     {home.network} is damaged"):
         assert line in output
