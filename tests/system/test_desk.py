@@ -261,6 +261,8 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                     )
                 await sharing.until("Guests may use: keyboard, mouse.")
                 await wait_for_script(page, "return lucid.allowed.length === 2")
+                await page.says("5 keys did not arrive")
+                await page.press("#continue[aria-disabled=false]")
                 await page.click(300, 200)
                 await page.type("grüß €\ue007")
                 with trio.move_on_after(PATIENCE_S):
