@@ -3,7 +3,6 @@
 import os
 import random
 from collections import Counter
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -44,12 +43,9 @@ class Typist:
     It types blindly, whatever the video shows, and notices a loss only when it waits for a result.
     """
 
-    def __init__(
-        self, window: Window, owner_display: str, document: Path, draw: random.Random, on_loss: Callable[[str], None]
-    ) -> None:
+    def __init__(self, window: Window, owner_display: str, document: Path, draw: random.Random) -> None:
         self.source, self.counts = PREAMBLE, Counter[str]()
         self._window, self._owner_display, self._document, self._draw = window, owner_display, document, draw
-        self._on_loss = on_loss
         self._history = list[str]()
         """The text before each key since the last save."""
 
@@ -73,7 +69,6 @@ class Typist:
         loss = await self._window.until(
             "document.querySelector('#continue').ariaDisabled == 'false' && lucid.inputLoss"
         )
-        self._on_loss(loss["reason"])
         missing = loss["keys"] + loss["pastes"]
         assert missing <= len(self._history), f"the viewer reports {loss} after {len(self._history)} keys"
         for _ in range(missing):

@@ -55,8 +55,8 @@ BETWEEN_HALTS_S: Final = (2.0, 30.0)
 AGE_LIMIT_S: Final = 20.0
 ORDINARY_S: Final = 12.0
 """Input may be lost only if more of AGE_LIMIT_S was held up. The rest is for round trips and a change of circuit."""
-UNNOTICED_S: Final = 60
-"""How long the typist can work on without noticing a loss."""
+REPORT_S: Final = 30
+"""How long a further stall can keep the report of a loss from the viewer."""
 OWNER, GUEST = 0, 1
 
 
@@ -84,10 +84,10 @@ class Workday:
 
     def judge_loss(self, reason: str) -> None:
         """Count a loss that the viewer reports. Raises AssertionError if nothing justifies it."""
-        ends = [trio.current_time() - ago for ago in range(UNNOTICED_S)]
+        ends = [trio.current_time() - ago for ago in range(REPORT_S)]
         held_up = max(self.watch.held_up_s(end - AGE_LIMIT_S, end) for end in ends)
         description = f"input was lost after {held_up:.1f} s of stalls and halts, because {reason}"
-        assert held_up > ORDINARY_S, description
+        assert round(held_up, 1) > ORDINARY_S, description
         self.losses += 1
         self.report(description)
 
@@ -179,6 +179,16 @@ async def halt_at_random(day: Workday, server: int, manager: int) -> None:
             process, seconds = (server, manager)[turn % 2], LONG_HALT_S
 
 
+async def watch_losses(day: Workday, page: Browser) -> None:
+    """Judge each loss when it is reported, which can be long before the typist notices it."""
+    loss = None
+    while True:
+        previous, loss = loss, await page.run("return lucid.inputLoss")
+        if loss and not previous:
+            day.judge_loss(loss["reason"])
+        await trio.sleep(0.5)
+
+
 async def drain(running: Program) -> None:
     """Keep a program's pipe from filling up, and fail if the program ends."""
     while True:
@@ -193,6 +203,7 @@ async def work(day: Workday, link: SlowLink, window: Window, typist: Typist, pro
     start, day.counts = trio.current_time(), typist.counts
     async with trio.open_nursery() as watching:
         watching.start_soon(day.watch.run_reader, window.page)
+        watching.start_soon(watch_losses, day, window.page)
         async with trio.open_nursery() as stalling:
             stalling.start_soon(stall_at_random, day, link)
             stalling.start_soon(break_at_random, day, link)
@@ -243,7 +254,7 @@ async def hold_session(day: Workday) -> None:
                 nursery.start_soon(day.watch.run_counter, display)
                 nursery.start_soon(drain, sharing)
                 nursery.start_soon(drain, visiting)
-                typist = Typist(window, display, document, day.draw("text"), day.judge_loss)
+                typist = Typist(window, display, document, day.draw("text"))
                 await work(day, link, window, typist, processes)
                 nursery.cancel_scope.cancel()
         except* AssertionError:
