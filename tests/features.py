@@ -58,6 +58,7 @@ COSTLY_FILES: Final = (
     "tests/contracts/test_proofs.py",
     "tests/contracts/test_routers.py",
     "tests/interop/test_js.py",
+    "tests/input_rule/test_rule.py",
     "tests/netsim/test_adversaries.py",
     "tests/netsim/test_batch.py",
     "tests/netsim/test_blocks.py",

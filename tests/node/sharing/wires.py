@@ -13,6 +13,8 @@ class WireEnd(trio.abc.Stream):
 
     async def send_all(self, data):
         await trio.lowlevel.checkpoint()
+        if self._wire.is_cut:
+            raise trio.BrokenResourceError
         self.sent += len(data)
         for at in range(0, len(data), 1_000):
             part = bytes(data[at : at + 1_000])

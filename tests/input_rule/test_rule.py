@@ -1,0 +1,87 @@
+"""The desktop applies a prefix of what the guest did, and after a loss nothing until the guest continues."""
+
+import re
+from random import Random
+
+import pytest
+import trio
+
+from node.sharing.input.input_queue import InputQueue
+from node.sharing.input.input_stream import InputStream
+from tests.input_rule.scenario import CAUSES, DELAYS, Scenario
+from tests.input_rule.viewer import build_script
+
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture(scope="module")
+def script(tmp_path_factory):
+    path = tmp_path_factory.mktemp("viewer") / "page.cjs"
+    path.write_text(build_script())
+    return path
+
+
+def seeds(default, total):
+    return [*range(default), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(default, total))]
+
+
+@pytest.mark.parametrize("seed", seeds(6, 200))
+def test_rule_holds_under_overlapping_causes(script, seed):
+    """Each six seeds have all causes between them."""
+    causes = Random(seed // 6).sample(CAUSES, len(CAUSES))[seed % 6 :: 6]
+    scenario = Scenario(script, seed, causes)
+    assert scenario.play() == [], scenario.history
+
+
+@pytest.mark.parametrize("seed", seeds(len(DELAYS), 80))
+def test_delay_of_a_few_seconds_loses_nothing(script, seed):
+    scenario = Scenario(script, seed, [DELAYS[seed % len(DELAYS)]], is_ordinary=True)
+    assert scenario.play() == [], scenario.history
+
+
+def assert_detected(violation, script, *options):
+    plays = (Scenario(script, seed, *options).play() for seed in range(10))
+    assert any(fault.startswith(violation) for faults in plays for fault in faults)
+
+
+def skipping_while_stale(script, function, condition="true"):
+    """Return a viewer in which a function does nothing while the video is stale."""
+    guard = rf"\g<0> if (isStale() && {condition}) return;"
+    source, replaced = re.subn(rf"function {function}\(.*\) {{", guard, script.read_text())
+    assert replaced == 1
+    script.with_stem(function).write_text(source)
+    return script.with_stem(function)
+
+
+def test_viewer_that_drops_the_middle_of_a_line_is_detected(script):
+    assert_detected("key after lost key", skipping_while_stale(script, "act"), ["server"], ["type"])
+
+
+def test_host_that_continues_after_a_loss_is_detected(script, monkeypatch):
+    def skip_event(stream, reason, _now):
+        stream.advance()
+        return stream.count_waiting(reason)
+
+    monkeypatch.setattr(InputStream, "close", skip_event)
+    assert_detected("key after lost key", script, ["confirmation"], ["type"])
+
+
+def test_host_that_ignores_a_click_but_types_its_keys_is_detected(script, monkeypatch):
+    is_dispensable = InputQueue._is_dispensable
+
+    def ignores_clicks(queue, stream, *args):
+        return (queue._state.owner_is_active and stream.waiting[0][0].is_press) or is_dispensable(queue, stream, *args)
+
+    monkeypatch.setattr(InputQueue, "_is_dispensable", ignores_clicks)
+    assert_detected("key after lost release", script, ["owner"], ["click", "type"])
+
+
+def test_viewer_that_ends_a_drag_halfway_is_detected(script):
+    faulty = skipping_while_stale(script, "movePointer", "sequence.pressed.size")
+    assert_detected("invented release", faulty, ["stall"], ["drag"])
+
+
+@pytest.mark.parametrize(("violation", "causes"), [("late", ["stall"]), ("other window", ["stall", "owner's click"])])
+def test_host_that_takes_old_keys_for_new_is_detected(script, monkeypatch, violation, causes):
+    monkeypatch.setattr(InputQueue, "frame_time", lambda *_: trio.current_time())
+    assert_detected(violation, script, causes, ["type"])
