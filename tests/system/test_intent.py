@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from node.sharing.input.input_stream import RESUME_S
 from node.testbed.cli_runner import command
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
@@ -309,5 +310,6 @@ async def test_pause_disconnects_rdp_client_and_reports_reason(folder, walls):
                 with within(lambda: "the client has not come back"):
                     while not (folder / "back").exists():
                         await eyes.types(f"touch {folder}/back")
-                        await trio.sleep(0.5)
+                        with trio.move_on_after(RESUME_S + 2):  # its input resumes only after a pause in typing
+                            await awaited("the command", (folder / "back").exists)
         assert not (folder / "unrecorded").exists()

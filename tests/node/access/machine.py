@@ -110,6 +110,7 @@ class Guest:
     async def runs(self, command, output):
         """Type a command into the desktop's terminal until it has written a line to a file, and return that file."""
         actions = [["m", 300, 300], ["k", "u", "c"], *(["t", letter] for letter in command), ["k", "Return", ""]]
+        await self.socket.send(Kind.SHOWN, bytes(4))  # no frames are read here, so none may date the input
 
         async def has_run():
             await self.socket.send(Kind.INPUT, json.dumps(actions).encode())  # the terminal may still be starting
