@@ -39,6 +39,7 @@ class CostRow:
     guests: int
     circuits: int
     rendezvous: int
+    failed: int
     uploads: int
     allowance: int
     """The lowest allowance at any guard, from the start of `share`."""
@@ -50,7 +51,7 @@ class CostRow:
 
 class _Counter:
     def __init__(self) -> None:
-        self.circuits = self.rendezvous = self.uploads = 0
+        self.circuits = self.rendezvous = self.failed = self.uploads = 0
         self.created = defaultdict[str, list[float]](list)
 
     async def follow(self, control: TorControl, *, task_status: trio.TaskStatus[None]) -> None:
@@ -62,6 +63,8 @@ class _Counter:
                         self.uploads += 1
                     case "CIRC", [_, "LAUNCHED", *_]:
                         self.circuits += 1
+                    case "CIRC", [_, "FAILED", *_]:
+                        self.failed += 1
                     case "CIRC", [_, "BUILT", *_]:
                         self.rendezvous += event.pairs["PURPOSE"] == "HS_SERVICE_REND"
                     case "CIRC", [_, "EXTENDED", path, *_] if "," not in path:
@@ -87,7 +90,7 @@ async def _visit(
     async with virtual_display(320, 240) as display, trio.open_nursery() as nursery:
         await nursery.start(counter.follow, control)
         async with sharing(owner, display) as share:
-            counter.circuits = counter.rendezvous = counter.uploads = 0
+            counter.circuits = counter.rendezvous = counter.failed = counter.uploads = 0
             links = [share["link"]]
             for _ in browsers[1:]:
                 invited = await trio.run_process([*owner, "shares", "invite"], capture_stdout=True)
@@ -96,7 +99,7 @@ async def _visit(
             await run_concurrently(*(partial(_stay, browser, seconds, outcomes) for browser in browsers))
         nursery.cancel_scope.cancel()
     allowance = floor(min(map(lowest_allowance, counter.created.values())))
-    counts = counter.circuits, counter.rendezvous, counter.uploads
+    counts = counter.circuits, counter.rendezvous, counter.failed, counter.uploads
     return CostRow(name, len(browsers), *counts, allowance, *map(list, zip(*outcomes, strict=True)))
 
 
@@ -119,9 +122,9 @@ async def measure_cost(folder: Path, layout: int, programs: dict[str, Sequence[s
 
 def print_cost(rows: Sequence[CostRow]) -> None:
     """Print a row for each visit."""
-    lines = [["", "guests", "circuits", "to guests", "uploads", "lowest allowance of 60", "first spare s", "open"]]
+    lines = [["", "guests", "circuits", "to guests", "failed", "uploads", "lowest allowance", "first spare s", "open"]]
     for row in rows:
-        counts = row.guests, row.circuits, row.rendezvous, row.uploads, row.allowance
+        counts = row.guests, row.circuits, row.rendezvous, row.failed, row.uploads, row.allowance
         per_guest = (" ".join(map(str, values)) for values in (row.spare_s, row.open_circuits))
         lines.append([row.product, *map(str, counts), *per_guest])
     table(lines)
