@@ -249,8 +249,7 @@ class InputQueue:
         event = stream.waiting[0][0]
         if event.kind in {"b", "w"} and stream.aim and stream.aim != self._pointer:
             return Apply(stream.aim, is_queued=False)
-        press = self._press
-        if press and press.is_first and self._repeats_click(stream) and now - press.applied_at > SPLIT_CLICK_S:
+        if self._splits_click(stream, now):
             return Lose(SPLIT_CLICK)  # to repair it, the first click would have to be applied twice
         return Apply(event)
 
@@ -275,10 +274,16 @@ class InputQueue:
         interval = self._click_interval(stream)
         return interval is not None and interval <= DOUBLE_CLICK_S
 
+    def _splits_click(self, stream: InputStream, now: float) -> bool:
+        press = self._press
+        return bool(press and press.is_first and self._repeats_click(stream) and now - press.applied_at > SPLIT_CLICK_S)
+
     def _note_button(self, stream: InputStream, event: InputEvent, now: float) -> None:
         button, is_down, _ = event.values
         (self._buttons.add if is_down else self._buttons.discard)(button)
         self.dragging = stream if self._buttons else None
+        if self._splits_click(stream, now):  # the desktop was slow to take this press
+            stream.interruption = SPLIT_CLICK
         made_at = stream.waiting[0][1].made_at
         if event.is_press and stream.aim and made_at is not None:
             self._press = _Press(button, stream.aim.values, made_at, now, is_first=not self._repeats_click(stream))

@@ -44,6 +44,8 @@ class XBarrier:
         self._width = 1
         self._readers = KeyReaders(self._display, waits_for_running=False)
         self._waits = deque[Wait]()
+        self.is_press_unread = False
+        """Whether the window manager's grab may still hold the last press back."""
 
     def close(self) -> None:
         """Close the connection."""
@@ -60,6 +62,7 @@ class XBarrier:
     def clear(self) -> None:
         """Stop waiting."""
         self._waits.clear()
+        self.is_press_unread = False
         self._readers.forget()
 
     def window_under_pointer(self) -> int:
@@ -75,8 +78,13 @@ class XBarrier:
         if len(self._waits) <= 1:  # any other has not begun yet, and so covers this
             self._waits.append(self._wait_for_manager())
 
-    def after_button(self, window: int) -> None:
-        """Note a press or a release in a window."""
+    def after_press(self) -> None:
+        """Note a press of a button."""
+        self.is_press_unread = True
+        self._waits.append(self._wait_for_press())
+
+    def after_release(self, window: int) -> None:
+        """Note the release of a button in a window."""
         self._waits.append(self._wait_for_click(window))
 
     def after_shortcut(self, release: Callable[[], None]) -> None:
@@ -86,6 +94,11 @@ class XBarrier:
     def after_clipboard_key(self, *, is_paste: bool) -> None:
         """Note that the last shortcut may make the focused program copy or paste."""
         self._waits.append(self._wait_for_clipboard(is_paste=is_paste))
+
+    def _wait_for_press(self) -> Wait:
+        yield from self._wait_for_manager()
+        self.is_press_unread = False
+        yield from self._wait_for_manager()
 
     def _wait_for_click(self, window: int) -> Wait:
         yield from self._wait_for_manager()

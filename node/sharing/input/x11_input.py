@@ -106,6 +106,9 @@ class X11InputInjector(InputInjector):
         return self._top_level
 
     def _apply(self, event: InputEvent, coming: Sequence[int]) -> bool:
+        # GTK sees no double click if the window manager replays the first press while the second is down.
+        if event.is_press and self._barrier.is_press_unread:
+            return False
         if self._keyboard.lingering or not super()._apply(event, coming):
             return False
         if event.kind == "k":
@@ -164,7 +167,10 @@ class X11InputInjector(InputInjector):
             xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
         self._display.sync()
         # Waiting for the program after the press as well would lengthen the click.
-        self._barrier.after_button(0 if down else window)
+        if down:
+            self._barrier.after_press()
+        else:
+            self._barrier.after_release(window)
 
     def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
         if not self._keyboard.stroke(keysym, modifiers):

@@ -307,6 +307,21 @@ async def test_double_click_never_arrives_as_two_single_clicks(delay, presses, r
         assert (stage.devices.done.count(PRESS), viewer.lost) == (presses, reason)
 
 
+async def test_double_click_that_a_slow_desktop_splits_stops_later_keys(autojump_clock):
+    async with visit() as (stage, viewer):
+        await viewer.do(*CLICK)
+        apply = stage.devices.apply
+
+        def apply_slowly(*args):
+            autojump_clock.jump(0.5)
+            return apply(*args)
+
+        stage.devices.apply = apply_slowly
+        await viewer.do(PRESS, RELEASE, ["t", "a"])
+        await trio.sleep(5)
+        assert (stage.typed, viewer.lost) == ("", input_queue.SPLIT_CLICK)
+
+
 async def test_older_viewer_is_stopped_after_late_keys_until_a_click(autojump_clock):
     async with visit() as (stage, viewer):
         viewer.guest.acknowledge(stage.frame)

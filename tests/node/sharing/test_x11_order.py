@@ -106,6 +106,16 @@ async def test_halted_window_manager_delays_no_plain_key_and_leaves_no_key_down(
             assert (stage.injector.observe().is_settled, stage.keyboard.down()) == (True, [])
 
 
+async def test_second_press_waits_until_the_window_manager_has_replayed_the_first(tmp_path):
+    async with terminals(tmp_path) as stage:
+        press, _ = parse_actions(CLICK)
+        with stopped(stage.manager):
+            stage.apply(LEFT, *CLICK)
+            stage.injector.observe()
+            assert not stage.injector.apply(press)
+        await stage.send(*CLICK)
+
+
 async def test_alt_is_released_if_the_guest_disconnects_after_the_shortcut(tmp_path):
     async with terminals(tmp_path) as stage:
         stage.apply(ALT_TAB)
