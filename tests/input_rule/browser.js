@@ -19,6 +19,7 @@ class FakeElement {
   height = 30_000
   addEventListener = (type, listener) => this.listeners.push([type, listener])
   getBoundingClientRect = () => ({ left: 0, top: 0, width: this.width, height: this.height })
+  hasFocus = () => true
   matches = () => false
   hasPointerCapture = () => false
   querySelector = () => null

@@ -6,7 +6,7 @@ from tests.input_rule.desktop import UNTYPABLE
 from tests.input_rule.oracle import Action, Run
 
 GESTURES = ("type", "type", "compose", "click", "click_twice", "drag", "scroll", "switch", "paste", "interrupt", "cut")
-GESTURES += ("paste_image",)
+GESTURES += ("paste_image", "cut_then_copy")
 
 
 class Guest:
@@ -91,6 +91,13 @@ class Guest:
         """Cut on the desktop, and paste that at once."""
         self._note("paste", self._type_and_press("x"))
         self.viewer.call("paste", self._clipboard)
+
+    async def cut_then_copy(self):
+        """Cut on the desktop, copy here before the cut is reported, and paste before or after that report."""
+        self._type_and_press("x")
+        self._copy(f"текст {next(self._numbers)}")
+        await trio.sleep(self._draw.choice([0.1, 3]))
+        self.viewer.call("paste", self._note("paste", self._clipboard))
 
     def _type_and_press(self, shortcut):
         self.viewer.call("type", key := self._new_key())

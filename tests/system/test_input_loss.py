@@ -108,6 +108,25 @@ async def check_only_continue_ends_a_loss(guest):
     assert len(guest.events("input_lost")) == 1
 
 
+async def check_loss_survives_a_reload(guest):
+    window, desk = guest.window, guest.stage.desk
+    desk.allow("keyboard", yes=False)
+    await window.xdotool("type", "build/")
+    await window.until("lucid.inputLoss?.keys === 6")
+    desk.allow("keyboard")
+    await window.page.reload()
+    await window.until(LIVE)
+    await window.click("canvas")
+    assert "6 keys and 1 click did not arrive" in await window.continue_input()
+    await window.xdotool("type", "ok")
+    await expect(guest, *keys("ok"))
+    await window.until("lucid.heldInput === 0")
+    await window.page.reload()
+    await window.until(LIVE)
+    await window.click("canvas")
+    await expect(guest, PRESS, RELEASE)
+
+
 async def check_pastes_keep_their_place(guest, network, folder):
     window, devices = guest.window, guest.stage.devices
     await copy(window, b"new command")
@@ -168,3 +187,4 @@ async def test_desktop_applies_a_prefix_of_the_input_until_the_guest_continues(k
         if kind == "chromium":  # only its driver emulates an input method
             await check_click_commits_composed_text_first(guest)
         await check_minimising_cancels_a_drag(guest)
+        await check_loss_survives_a_reload(guest)

@@ -5,7 +5,7 @@ Content above the size limit is not transferred. `node.sharing.input.devices` ch
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping
-from typing import Final, TypeAlias, TypeVar
+from typing import ClassVar, Final, TypeAlias, TypeVar
 
 import trio
 
@@ -30,6 +30,8 @@ MANAGER_S: Final = 0.05
 """Time for a Wayland desktop's clipboard manager to fetch a new selection, so that this is not mistaken for a paste."""
 INSERT_S: Final = 0.05
 """Time for a program to insert what it has fetched. On Wayland, keys and content reach it by different routes."""
+UNSEEN_PASTE_S: Final = 0.3
+"""Time for a Wayland program to paste what another has copied. They use a pipe of their own, which Lucid cannot see."""
 PROGRAM_S: Final = 2.0
 """Time allowed for a Wayland program to send or receive clipboard data."""
 
@@ -52,6 +54,8 @@ def preferred_type(offered: Collection[str]) -> str | None:
 class Clipboard(ABC):
     """The clipboard of one desktop."""
 
+    _unseen_paste_s: ClassVar[float] = UNSEEN_PASTE_S
+
     def __init__(self) -> None:
         self._is_unfetched = False
         self.copies = 0
@@ -71,6 +75,9 @@ class Clipboard(ABC):
         After a timeout or a cancellation the content is withdrawn, so that a halted program cannot paste it later.
         """
         if not self._is_unfetched:
+            if self._unseen_paste_s:
+                with trio.CancelScope(shield=True):  # a cancellation would report a delivered paste as lost
+                    await trio.sleep(self._unseen_paste_s)
             return True
         try:
             with trio.move_on_after(PASTE_WAIT_S):

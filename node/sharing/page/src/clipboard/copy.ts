@@ -4,7 +4,7 @@ import { byId, element, onClick, setVisible } from "../dom.ts"
 import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
-import { fingerprint, preferDesktop, sinceCopy } from "./source.ts"
+import { fingerprint, newerLocalCopies, preferDesktop, sinceCopy } from "./source.ts"
 
 const copiedText = element("clipboard-in", HTMLTextAreaElement)
 
@@ -16,11 +16,13 @@ async function writeText(text: string): Promise<void> {
 function onText(text: string): void {
   preferDesktop(true)
   copiedText.value = text
+  if (newerLocalCopies) return
   void writeOrOffer(() => writeText(text))
 }
 
 async function onImage({ most }: { most?: number }): Promise<void> {
   preferDesktop(true)
+  if (newerLocalCopies) return
   if (most) {
     showHint(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
     return

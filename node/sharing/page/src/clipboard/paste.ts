@@ -81,7 +81,7 @@ function pendingPaste(paste: Paste): PendingPaste {
       const isCopied = desktopVersion > version
       // A late report may be of a copy before the last paste, which a change of the guest's clipboard has followed.
       const isCopyNewer = isCopied && desktopVersion > pastedVersion
-      if (awaitsCopy && !(isCopyNewer ? earlier.isApplied : earlier.isSettled)) return null
+      if (awaitsCopy && !(isCopyNewer && pastesDesktop() ? earlier.isApplied : earlier.isSettled)) return null
       if (isCopied && !isCopyNewer && paste.isNewCopy) preferDesktop(false)
       pastedVersion = desktopVersion
       // The desktop's copy may have replaced the guest's clipboard since, which is no sign of a newer copy here.

@@ -3,6 +3,7 @@
 // The guest's clipboard is sent only when it is the one to be pasted and pasting is allowed; if in doubt, it is not
 // sent. A button shows which clipboard is next, and switches to the other.
 import { onClick, setText, setVisible } from "../dom.ts"
+import { sequence } from "../input/delivery.ts"
 import { isCommandCtrl } from "../input/modifiers.ts"
 import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
@@ -32,6 +33,10 @@ let copies: number | null = null
 let isCopyPossible = false
 /** Grows whenever the desktop reports a copy. */
 export let desktopVersion = 0
+/** Whether the guest may have copied on the desktop since the last copy here. */
+let isReportPossible = false
+/** The number of copies here that are newer than any copy that the desktop can report at the moment. */
+export let newerLocalCopies = 0
 let middleClickAt = -Infinity
 
 export function pastesDesktop(): boolean {
@@ -41,7 +46,7 @@ export function pastesDesktop(): boolean {
 export function preferDesktop(isPreferred: boolean): void {
   isDesktopNewer = isPreferred
   suspectedAt = sinceCopy.baseline = null
-  sinceCopy.hasLeft = false
+  sinceCopy.hasLeft &&= !document.hasFocus() // a copy in another window is reported only on the guest's return
   remember(location.pathname, isPreferred ? "desktop" : "guest")
   showSource()
 }
@@ -63,12 +68,24 @@ function noteCopies(count: number | undefined): void {
 }
 
 function suspectCopy(): void {
-  isCopyPossible = offers("sequence") && copies !== null
+  isCopyPossible = isReportPossible = offers("sequence") && copies !== null
   sinceCopy.hasLeft = false
   if (isCopyPossible) return
   suspectedAt = performance.now()
   sinceCopy.baseline = null
   showSource()
+}
+
+/** Prefer the guest's clipboard, after the reports of earlier copies on the desktop, which a stall may hold up. */
+function noteLocalCopy(): void {
+  if (isReportPossible) {
+    newerLocalCopies++
+    sequence.afterSettling(() => {
+      newerLocalCopies--
+      preferDesktop(false)
+    })
+  } else preferDesktop(false)
+  isCopyPossible = isReportPossible = false
 }
 
 export function noteShortcut(key: string, modifiers: string): void {
@@ -117,10 +134,6 @@ export function setUpClipboardSource(): void {
     sinceCopy.hasLeft = true
   })
   // Chromium reports a copy in another window. With other browsers it shows only as a difference from the baseline.
-  navigator.clipboard?.addEventListener("clipboardchange", () => {
-    if (!sinceCopy.hasLeft) return
-    isCopyPossible = false
-    preferDesktop(false)
-  })
+  navigator.clipboard?.addEventListener("clipboardchange", () => sinceCopy.hasLeft && noteLocalCopy())
   onClick("clipboard", () => (may("paste") ? switchSource() : askToPaste()))
 }

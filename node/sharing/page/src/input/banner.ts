@@ -33,7 +33,7 @@ function warning(): string {
   if (visit.suspended) return `Your input ${visit.isGap && !shown ? "waits" : "is blocked"}: ${visit.suspended}.`
   if (!isStale()) return sequence.waitedMs > SLOW_MS ? "Your input is waiting for the desktop." : ""
   const cause = newest === -Infinity ? "Waiting for the video." : "The connection is stalled, so the video is stale."
-  return visit.isObserver || shown ? cause : `${cause} Your input waits for up to 20 seconds.`
+  return visit.isObserver || shown ? cause : `${cause} Input that waits for more than 20 seconds is lost.`
 }
 
 function show(): void {
@@ -44,7 +44,7 @@ function show(): void {
   setVisible("banner", Boolean(message || shown))
   setVisible("loss", Boolean(shown))
   setText("banner-text", message)
-  setText("loss-reason", shown ? `Your input has stopped, because ${shown.loss.reason}.` : "")
+  setText("loss-reason", shown ? `Your input was stopped. The cause at that time: ${shown.loss.reason}.` : "")
   setText("loss-amount", shown ? describeAmount(shown.loss) : "")
   for (const id of ["continue", "loss-advice"]) setVisible(id, Boolean(shown) && !visit.isOver)
   byId("continue").setAttribute("aria-disabled", String(!canContinue()))

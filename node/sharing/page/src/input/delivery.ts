@@ -1,10 +1,13 @@
 // Connects the input sequence to the desktop.
 import { hex, randomBytes } from "../bytes.ts"
+import { recall, remember } from "../storage.ts"
 import { onJson, sendJson } from "../visit/connection.ts"
 import { type Applied, Kind } from "../visit/protocol.ts"
 import { offers, on, visit } from "../visit/state.ts"
 import { sendToOlderDesktop, setUpOlderDesktop } from "./older-desktop.ts"
 import { InputSequence } from "./sequence.ts"
+
+const LOSS_KEY = `loss ${location.pathname}`
 
 export const sequence: InputSequence = new InputSequence({
   send: (message) => (offers("sequence") ? sendJson(Kind.input, message) : sendToOlderDesktop(message, sequence)),
@@ -15,6 +18,7 @@ export const sequence: InputSequence = new InputSequence({
 export function setUpDelivery(): void {
   let session: string | undefined
   on("welcome", (welcome) => {
+    if (!session) sequence.loss ??= JSON.parse(recall(LOSS_KEY) ?? "null")
     if (session !== welcome.session) sequence.restart("the desktop has started a new session")
     session = welcome.session
   })
@@ -24,6 +28,11 @@ export function setUpDelivery(): void {
   on("ended", () => {
     sequence.disconnect()
     sequence.restart("the visit ended")
+  })
+  addEventListener("pagehide", () => {
+    if (!session) return
+    sequence.restart("the page was reloaded")
+    remember(LOSS_KEY, JSON.stringify(visit.isOver ? null : sequence.loss))
   })
   on("drawn", (number, lateMs) => sequence.noteFrame(number, lateMs))
   onJson<Applied>(Kind.applied, (report) => sequence.onApplied(report))

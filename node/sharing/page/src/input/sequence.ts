@@ -55,6 +55,8 @@ interface Entry {
   isPaste?: boolean
   pending?: PendingPaste
   failure?: string
+  /** Set on an entry that is never sent, and only waits for the input before it. */
+  onSettled?: () => void
 }
 
 const isWheelButton = (button: number): boolean => button >= 4 && button <= 7
@@ -132,6 +134,12 @@ export class InputSequence {
     this.append({ at: this.environment.now(), seen: this.frame.number, actions: [], isPaste: true, pending })
   }
 
+  /** Call back once the desktop has reported the effects of all input so far, or has lost it. Later input waits. */
+  afterSettling(onSettled: () => void): void {
+    if (this.loss) onSettled()
+    else this.append({ at: this.environment.now(), seen: this.frame.number, actions: [], onSettled })
+  }
+
   /** Append a loss that only the viewer knows of. The desktop stops there. */
   interrupt(failure: string): void {
     this.append({ at: this.environment.now(), seen: this.frame.number, actions: [["u", false]], failure })
@@ -165,7 +173,7 @@ export class InputSequence {
     this.epoch = this.loss ? -1 : 0 // a stream starts with epoch 0, which `resume` then opens
     this.applied = this.frame.number = 0
     this.sent = []
-    this.unsent = []
+    for (const entry of this.unsent.splice(0)) entry.onSettled?.()
   }
 
   /** Open the next epoch, because the guest has seen the loss and chosen to continue. */
@@ -193,8 +201,8 @@ export class InputSequence {
 
   private flush(): void {
     for (let next = this.unsent[0]; next && this.isConnected; next = this.unsent[0]) {
-      if (next.pending) {
-        if (!this.resolve(next, next.pending)) return
+      if (next.pending || next.onSettled) {
+        if (!this.resolve(next)) return
         continue
       }
       if (next.actions.some(isLeftPress)) {
@@ -207,11 +215,15 @@ export class InputSequence {
     }
   }
 
-  /** Replace the first unsent entry, a paste, with its actions. Return false if they are not known yet. */
-  private resolve({ at, seen }: Entry, pending: PendingPaste): boolean {
+  /** Replace the first unsent entry with its actions, if any. Return false if it has to go on waiting. */
+  private resolve({ at, seen, pending }: Entry): boolean {
     const isApplied = this.sent.every((entry) => entry.isHover)
     // Only a later frame shows that no report is stuck in a stall.
     const isSettled = isApplied && this.frame.at - this.appliedAt >= REACTION_MS
+    if (!pending) {
+      if (isSettled) this.unsent.shift()?.onSettled?.()
+      return isSettled
+    }
     const hasExpired = this.environment.now() - at > RESERVED_MS
     const outcome = hasExpired ? { failure: "a paste took more than two minutes" } : pending({ isApplied, isSettled })
     if (!outcome) return false
@@ -248,6 +260,7 @@ export class InputSequence {
     const wasDragging = firstButton ? !firstButton[2] : this.pressed.size > 0
     this.loss = { reason, isCertain, keys: 0, clicks: 0, drags: Number(wasDragging), scrolls: 0, pastes: 0 }
     for (const [index, entry] of entries.entries()) countLost(this.loss, entry, index ? 0 : partial)
+    for (const entry of entries) entry.onSettled?.()
   }
 }
 
