@@ -415,9 +415,12 @@ async def _read(
     sent = outlet.sent
     while True:
         data = None
-        with trio.move_on_after(bounds.silent_s + (opening_s if outlet.away or outlet.sent == sent else 0)):
+        with trio.move_on_after(bounds.silent_s + (opening_s if outlet.away or outlet.sent == sent else 0)) as wait:
             data = await stdout.receive_some(READ_BYTES)
         if data is None:
+            outlet.away |= outlet.sent > 0  # a server that hangs may return, like one that is gone
+            if trio.current_time() - wait.deadline > bounds.silent_s:
+                return "the recorder itself was held up"
             return f"neither the X server nor the encoder answered for {bounds.silent_s:g} s"
         if not data:
             return ""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -21,6 +22,7 @@ from pipeline.sources.capture import (
     CaptureView,
     Limits,
     NoEncoderError,
+    _read,
     capture,
     probe,
     screen_size,
@@ -177,6 +179,27 @@ until_stopped()
     pieces = await record(2, Limits(silent_s=3, failing_s=0.1))  # as after a suspend: a long time, but one failure
     silent = "neither the X server nor the encoder answered for 3 s"
     assert summarise(pieces) == [b"head0picture1", silent, b"head1picture1"]
+
+
+async def test_display_that_hangs_for_longer_than_a_process_may_fail_is_one_gap(fake: Fake) -> None:
+    fake("""
+if run != 1:
+    out(head, picture(1))
+if run < 2:
+    signal.pause()
+until_stopped()
+""")
+    pieces = await record(2, Limits(silent_s=3, failing_s=0.1))
+    assert [type(piece) for piece in pieces] == [Fragment, Gap, Fragment]
+
+
+async def test_halted_recorder_does_not_blame_the_display(autojump_clock) -> None:
+    async def halt(_most):
+        autojump_clock.jump(30)
+        await trio.sleep_forever()
+
+    output, outlet = SimpleNamespace(receive_some=halt), SimpleNamespace(sent=1, away=False)
+    assert await _read(output, None, outlet, Limits(), 0) == "the recorder itself was held up"
 
 
 async def test_malformed_output_restarts_process(fake: Fake) -> None:

@@ -134,6 +134,7 @@ class _AuditSender:
         self._started: Callable[[], None] | None = started
         self._lost: tuple[Millis, str] | None = None
         self._beat = time.monotonic(), now()
+        self._checked_at = time.monotonic()
 
     def note_response(self) -> None:
         """Note that the X server has just responded. Called from a thread."""
@@ -158,8 +159,10 @@ class _AuditSender:
     async def check_server(self) -> None:
         """Start a gap if the X server has stalled, or send the open gap if it responds again."""
         at, when = self._beat
-        if time.monotonic() - at > SILENT_S:
-            self.lose("the X server did not answer", when)
+        previous, self._checked_at = self._checked_at, time.monotonic()
+        if self._checked_at - at > SILENT_S:
+            was_held_up = self._checked_at - previous > SILENT_S
+            self.lose("the recorder itself was held up" if was_held_up else "the X server did not answer", when)
         elif self._lost:
             await self._send_gap(when)
 
