@@ -5,11 +5,13 @@ import signal
 import time
 from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 
 import trio
 
 from node.sharing.input.events import InputRefusedError, parse_actions
+from node.sharing.input.input_queue import BATCH_KEYS
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import SHORTCUTS, Keyboard, Receiver, receiver
@@ -31,10 +33,13 @@ def play(injector, actions):
         if state.is_settled and not events:
             return None
         coming = [event.values[0] for event in events[1:500] if event.kind == "k"]
+        batch = [event.values[0] for event in takewhile(lambda event: event.is_character, events[:BATCH_KEYS])]
         try:
-            if state.is_settled and not state.owner_is_active and injector.apply(events[0], coming):
-                del events[0]
-                continue
+            if state.is_settled and not state.owner_is_active:
+                applied = injector.type_batch(batch, coming) if batch[1:] else injector.apply(events[0], coming)
+                del events[:applied]
+                if applied:
+                    continue
         except InputRefusedError as refusal:
             injector.cancel()
             return str(refusal)

@@ -78,6 +78,13 @@ class Machine:
                 self._type(chr(keysym & ~UNICODE), modifiers)
         return True
 
+    def type_batch(self, keysyms, _coming=()):
+        text = "".join(chr(keysym & ~UNICODE) for keysym in keysyms)
+        batch = text.partition(UNTYPABLE)[0] or UNTYPABLE
+        for key in batch:
+            self._type(key, "")
+        return len(batch)
+
     def _type(self, key, modifiers):
         if key == UNTYPABLE:
             raise InputRefusedError("the keyboard lacks a character")

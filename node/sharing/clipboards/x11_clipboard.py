@@ -36,7 +36,7 @@ IGNORED_S: Final = 2.0
 class X11Clipboard(BlockingClipboard):
     """The clipboard of one X display."""
 
-    _unseen_paste_s = 0  # the injector asks both programs
+    _unseen_paste_s = 0.0  # the injector asks both programs
 
     def __init__(self, display: str) -> None:
         """Connect to the display. Raises NoDisplayError."""

@@ -219,7 +219,8 @@ class GuestInput:
         is_applied = False
         if isinstance(step, Apply):
             try:
-                if is_applied := await self._apply(guest, stream, step.event):
+                for _ in range(await self._apply(guest, stream, step.event)):
+                    is_applied = True
                     self.queue.note_applied(stream, step, trio.current_time())
             except InputRefusedError as error:
                 step = Lose(str(error))
@@ -230,8 +231,8 @@ class GuestInput:
         self._report(guest)
         return is_applied
 
-    async def _apply(self, guest: Guest, stream: InputStream, event: InputEvent) -> bool:
-        """Return False if the event has to be tried again. Raises InputRefusedError."""
+    async def _apply(self, guest: Guest, stream: InputStream, event: InputEvent) -> int:
+        """Apply an event or the batch that it starts, and return how many are done. Raises InputRefusedError."""
         desktop = self._desktop
         desktop.broadcast.note_input()
         if event is FETCH:
@@ -247,13 +248,17 @@ class GuestInput:
                 raise InputRefusedError(NOT_ON_CLIPBOARD)
         else:
             coming = stream.coming_keysyms() if event.kind == "k" else []
+            batch = self.queue.batch(stream, trio.current_time()) if event.is_character else []
 
-            def inject() -> bool:
-                is_allowed = guest in desktop.guests and not self._refusal(guest, event.right)
-                return is_allowed and self._injector.apply(event, coming)
+            def inject() -> int:
+                if guest not in desktop.guests or self._refusal(guest, event.right):
+                    return 0
+                if len(batch) > 1:
+                    return self._injector.type_batch(batch, coming)
+                return self._injector.apply(event, coming)
 
-            return bool(await self._in_thread(inject))
-        return True
+            return int(await self._in_thread(inject))
+        return 1
 
     async def _lose(self, guest: Guest, stream: InputStream, reason: str) -> None:
         loss = stream.close(reason, trio.current_time())

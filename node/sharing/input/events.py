@@ -68,6 +68,11 @@ class InputEvent(NamedTuple):
         return self.is_shortcut or (self.kind == "k" and self.values[0] in keysyms.FUNCTION_KEYS)
 
     @property
+    def is_character(self) -> bool:
+        """Whether it is a key that only types text."""
+        return self.kind == "k" and bool(self.values[0]) and not self.is_command_key
+
+    @property
     def is_paste_key(self) -> bool:
         """Whether it makes a program fetch the clipboard."""
         return self.kind == "k" and self.values in _PASTE_KEYS

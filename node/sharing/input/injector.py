@@ -1,4 +1,4 @@
-"""The interface through which the input queue applies events to a desktop, one at a time.
+"""The interface through which the input queue applies events to a desktop.
 
 An injector holds nothing back and discards nothing: it applies an event, asks to be called again, or refuses.
 `node.sharing.input.devices` chooses the implementation.
@@ -77,12 +77,20 @@ class InputInjector(ABC):
 
         `coming` lists the keysyms of the next queued keys, so that one keymap change or one write can serve several.
         """
+        return bool(self._attempt(lambda: self._apply(event, coming)))
+
+    def type_batch(self, keysyms: Sequence[int], coming: Sequence[int] = ()) -> int:
+        """Like `apply`, type the first character, and the next ones that can share its write. Return their number."""
+        return self._attempt(lambda: self._type_batch(keysyms, coming))
+
+    def _attempt(self, inject: Callable[[], int]) -> int:
+        """Return how many events `inject` has applied, which is none if the window system stalled before the write."""
         with self._lock:
             self._deadline = time.monotonic() + STALL_S
             try:
-                return self._apply(event, coming)
+                return inject()
             except _StalledError:
-                return False
+                return 0
             finally:
                 self._deadline = None
                 if self._is_incomplete() and not self._is_completing:
@@ -135,6 +143,9 @@ class InputInjector(ABC):
         if may_move_focus(event):
             self._focus_moves_until = time.monotonic() + FOCUS_S
         return True
+
+    def _type_batch(self, keysyms: Sequence[int], coming: Sequence[int]) -> int:
+        return int(self._apply(InputEvent("k", (keysyms[0], "")), coming))
 
     def _complete(self) -> None:
         """Complete the last event even if its guest has disconnected, and so nobody calls `observe`."""

@@ -7,12 +7,13 @@ decisions.
 
 from collections import OrderedDict
 from collections.abc import Mapping
+from itertools import islice
 from math import dist, inf
 from typing import Final, NamedTuple
 
 from node.sharing.clipboards.clipboard import TEXT_BYTES_MAX
 from node.sharing.input.events import DesktopState, InputEvent
-from node.sharing.input.input_stream import BREAK, FETCH, RESUME_S, SETTLE, InputStream, Stamp, UnnumberedStream
+from node.sharing.input.input_stream import BREAK, END, FETCH, RESUME_S, SETTLE, InputStream, Stamp, UnnumberedStream
 from pipeline.proofs.rights import Right
 
 AGE_MAX_S: Final = 20.0
@@ -31,6 +32,8 @@ SPLIT_CLICK_S: Final = 0.4
 SEPARATE_CLICKS_S: Final = 1.0
 """Presses this far apart are single clicks with any usual setting."""
 NEAR_PIXELS: Final = 8
+BATCH_KEYS: Final = 32
+"""The number of waiting characters that are typed after one look at the desktop."""
 
 TOO_OLD: Final = f"it was held up for more than {AGE_MAX_S:.0f} seconds"
 OWNER_MOVED_ON: Final = "the owner clicked or switched windows meanwhile"
@@ -176,7 +179,7 @@ class InputQueue:
             elif self._is_hover(stream, event):
                 stream.has_moved = False
                 return Apply(event)
-            elif reason := refusal or _defect(stream, event) or self._obstacle(stream, stamp, now):
+            elif reason := refusal or _defect(stream, event) or self._obstacle(stream, event, stamp, now):
                 return Lose(reason)
             elif event.kind == "u" or (event.kind == "p" and event.values[1]):
                 stream.advance()
@@ -186,12 +189,21 @@ class InputQueue:
                 return self._aimed(stream, now)
         return None if refusals[Right.MOUSE] else self._wake_screen(stream)
 
+    def batch(self, stream: InputStream, now: float) -> list[int]:
+        """Return the keysyms of the characters that are due together, once `next_step` has allowed the first.
+
+        Key by key, a busy machine types no faster than the guest does, and so would never catch up after a stall.
+        """
+        keysyms = list[int]()
+        for event, stamp in islice((item for item in stream.waiting if item[0] is not END), BATCH_KEYS):
+            if not event.is_character or stamp.refusals[event.right] or self._obstacle(stream, event, stamp, now):
+                break
+            keysyms.append(event.values[0])
+        return keysyms
+
     def has_expired(self, stream: InputStream, now: float) -> bool:
         """Return whether the first waiting event is too old to be applied."""
-        event, stamp = stream.waiting[0]
-        follows_upload = event.kind == "u" or stamp.seen_at < stream.uploaded_at > now - AGE_MAX_S
-        age = now - stamp.seen_at - min(stamp.shown_s, AGE_MAX_S)
-        return age > (UPLOAD_AGE_MAX_S if follows_upload else AGE_MAX_S)
+        return _is_too_old(stream, *stream.waiting[0], now)
 
     def _drag_obstacle(self, stream: InputStream, refusals: Mapping[Right, str]) -> str:
         if stream is not self.dragging:
@@ -217,11 +229,11 @@ class InputQueue:
     def _is_taken(self, stream: InputStream) -> bool:
         return self._state.owner_is_active or self.dragging not in {None, stream}
 
-    def _obstacle(self, stream: InputStream, stamp: Stamp, now: float) -> str:
+    def _obstacle(self, stream: InputStream, event: InputEvent, stamp: Stamp, now: float) -> str:
         """Return why the desktop is no longer the one that the input was meant for; empty if it is."""
         if not self._state.is_visible:
             return NO_VIDEO
-        if self.has_expired(stream, now):
+        if _is_too_old(stream, event, stamp, now):
             return TOO_OLD
         if stamp.seen_at < self._owner_acted_at:
             return OWNER_MOVED_ON
@@ -287,6 +299,12 @@ class InputQueue:
         made_at = stream.waiting[0][1].made_at
         if event.is_press and stream.aim and made_at is not None:
             self._press = _Press(button, stream.aim.values, made_at, now, is_first=not self._repeats_click(stream))
+
+
+def _is_too_old(stream: InputStream, event: InputEvent, stamp: Stamp, now: float) -> bool:
+    follows_upload = event.kind == "u" or stamp.seen_at < stream.uploaded_at > now - AGE_MAX_S
+    age = now - stamp.seen_at - min(stamp.shown_s, AGE_MAX_S)
+    return age > (UPLOAD_AGE_MAX_S if follows_upload else AGE_MAX_S)
 
 
 def _defect(stream: InputStream, event: InputEvent) -> str:

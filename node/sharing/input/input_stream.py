@@ -20,6 +20,8 @@ NOTICE_S: Final = 1.0
 """A click that arrives sooner after a loss was made before the guest could know of it."""
 RESUME_S: Final = 5.0
 """A guest without a Continue button who stops typing for this long is taken to have noticed a loss."""
+CLOCK_DRIFT: Final = 0.001
+"""How much faster than the desktop's clock a viewer's may run."""
 
 TOO_MANY: Final = "too much input was already waiting"
 INCOMPLETE: Final = "some input did not reach the desktop"
@@ -46,7 +48,7 @@ class Stamp(NamedTuple):
     held: set[Right]
     made_at: float | None = None
     shown_s: float = 0.0
-    """How long that frame had been shown, at least. All that is typed during a stall has the same frame."""
+    """How old that frame was when the guest acted, at least. Video that stalls or lags does not make input older."""
     waived: frozenset[Right] = frozenset()
     """The rights whose events are ignored without a loss."""
 
@@ -83,8 +85,8 @@ class InputStream:
         """Whether the guest has moved the mouse since the screen was last woken."""
         self.round_trip = 0.0
         """The age that input has on this connection even if nothing holds it up."""
-        self._first_on_frame = (-inf, 0.0)
-        """`seen_at` and `made_at` of the first entry for which the guest saw the latest frame."""
+        self._clock_offset = -inf
+        """How far the desktop's clock is ahead of the viewer's, at least."""
         self.uploaded_at = -inf
         self.is_upload_refused = False
         """Whether pasted files have arrived but are not on the clipboard, which the viewer cannot know."""
@@ -106,9 +108,12 @@ class InputStream:
             return
         self._received, self.heard_at = number, stamp.arrived_at
         if stamp.made_at is not None:
-            if stamp.seen_at != self._first_on_frame[0]:
-                self._first_on_frame = stamp.seen_at, stamp.made_at
-            stamp = stamp._replace(shown_s=max(0, stamp.made_at - self._first_on_frame[1]))
+            # Each entry was made between its frame and its arrival, so the freshest frame so far dates later entries.
+            made_at = stamp.made_at * (1 - CLOCK_DRIFT)
+            earliest = max(stamp.seen_at, min(made_at + self._clock_offset, stamp.arrived_at))
+            self._clock_offset = earliest - made_at
+            if earliest > stamp.seen_at:
+                stamp = stamp._replace(shown_s=earliest - stamp.seen_at)
         stamp = stamp._replace(waived=frozenset(self.waived - stamp.held))
         for event in events:
             self._append(event, stamp)

@@ -26,6 +26,7 @@ from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.owner_activity import OwnerActivity
 from node.sharing.input.x11_barrier import XBarrier
 from node.sharing.input.x11_keyboard import XKeyboard
+from pipeline.sources.activity.audit_buffer import key_class
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import Monitor, monitors, select_monitor
 
@@ -117,6 +118,14 @@ class X11InputInjector(InputInjector):
             if event.is_paste_key or event.values in _COPY_KEYS:
                 self._barrier.after_clipboard_key(is_paste=event.is_paste_key)
         return True
+
+    def _type_batch(self, keysyms: Sequence[int], coming: Sequence[int]) -> int:
+        if self._keyboard.lingering or not (typed := self._keyboard.strokes(keysyms, "")):
+            return super()._type_batch(keysyms, coming)
+        self._display.sync()
+        for keysym in keysyms[:typed]:
+            self._count("key", key_class(keysym), held=False)
+        return typed
 
     def _is_incomplete(self) -> bool:
         return bool(self._keyboard.lingering)

@@ -1,6 +1,6 @@
 """Type on an X display through XTEST, whatever state its keyboard is in.
 
-The layout and the state are read before every stroke. Locks, the active group and modifiers that the owner holds are
+The layout and the state are read before every write. Locks, the active group and modifiers that the owner holds are
 set aside for the stroke and restored after it, all in one write, so that nothing stays changed if this process ends.
 Only the modifiers of a shortcut with Alt or Super stay down, until `release_modifiers`: a window switcher has to grab
 the keyboard before it can see the release that closes it.
@@ -61,21 +61,36 @@ class XKeyboard:
 
     def stroke(self, keysym: int, modifiers: str) -> bool:
         """Press and release a key, or return False if the layout has none for the keysym."""
+        return bool(self.strokes([keysym], modifiers))
+
+    def strokes(self, keysyms: Iterable[int], modifiers: str) -> int:
+        """Press and release keys in one write, up to the first that the layout lacks, and return their number."""
         keymap, state, held = self._read()
-        if (key := _find(keymap, state, keysym, modifiers)) is None:
-            return False
+        keys = list[_KeyPosition]()
+        for keysym in keysyms:
+            key = _find(keymap, state, keysym, modifiers)
+            # Programs take a release and a press of one key at the same instant for auto-repeat.
+            if key is None or (keys and key.code == keys[-1].code):
+                break
+            keys.append(key)
+            if key.code in self._written:
+                for level in (0, 1):
+                    if keysym == self.spare.meanings[Slot(key.code, level)]:
+                        self.spare.use(Slot(key.code, level))
+        if not keys:
+            return 0
         self._readers.key_sent()
-        if key.code in self._written:
+        if any(key.code in self._written for key in keys):
             self._readers.note()
-            for level in (0, 1):
-                if keysym == self.spare.meanings[Slot(key.code, level)]:
-                    self.spare.use(Slot(key.code, level))
-        during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), key.group)
         lingers = ("a" in modifiers or "m" in modifiers) and not held
-        with self._only(key.modifiers, keymap, state, during, held, lingers=lingers):
-            self._keys(X.KeyPress, [key.code])
-            self._keys(X.KeyRelease, [key.code])
-        return True
+        self._before_write()
+        with self._uninterrupted():
+            for key in keys:
+                during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), key.group)
+                with self._only(key.modifiers, keymap, state, during, held, lingers=lingers):
+                    self._keys(X.KeyPress, [key.code])
+                    self._keys(X.KeyRelease, [key.code])
+        return len(keys)
 
     def release_modifiers(self) -> None:
         """Complete the last shortcut."""
@@ -93,7 +108,9 @@ class XKeyboard:
         keymap, state, held = self._read()
         bits = _bits(keymap, modifiers)
         pressed, locked = (bits, 0) if with_keys else (0, bits)
-        with self._only(pressed, keymap, state, LockState(state.locked | locked, state.group), held):
+        during = LockState(state.locked | locked, state.group)
+        self._before_write()
+        with self._uninterrupted(), self._only(pressed, keymap, state, during, held):
             yield
 
     def close(self) -> None:
@@ -166,7 +183,7 @@ class XKeyboard:
         *,
         lingers: bool = False,
     ) -> Iterator[None]:
-        """Set exactly the given layout group and modifiers while the context is active."""
+        """Set exactly the given layout group and modifiers during the block. Use it within `_uninterrupted`."""
         codes = list[int]()
         pressed = 0
         for keysym in _MODIFIERS:
@@ -178,24 +195,22 @@ class XKeyboard:
                     pressed |= bit
         keyless = modifiers & ~pressed
         is_changed = during != before or bool(held)
-        self._before_write()
-        with self._uninterrupted():
-            self._keys(X.KeyRelease, held)
-            if is_changed:
-                self._xkb.lock(during)
-            self._keys(X.KeyPress, codes)
-            if keyless:
-                self._xkb.lock(during._replace(locked=during.locked | keyless))
-            yield
-            if keyless:
-                self._xkb.lock(during)
-            if lingers:
-                self.lingering = codes
-            else:
-                self._keys(X.KeyRelease, reversed(codes))
-            self._keys(X.KeyPress, held)
-            if is_changed:
-                self._xkb.lock(before)
+        self._keys(X.KeyRelease, held)
+        if is_changed:
+            self._xkb.lock(during)
+        self._keys(X.KeyPress, codes)
+        if keyless:
+            self._xkb.lock(during._replace(locked=during.locked | keyless))
+        yield
+        if keyless:
+            self._xkb.lock(during)
+        if lingers:
+            self.lingering = codes
+        else:
+            self._keys(X.KeyRelease, reversed(codes))
+        self._keys(X.KeyPress, held)
+        if is_changed:
+            self._xkb.lock(before)
         self._restored = held
 
     @contextmanager

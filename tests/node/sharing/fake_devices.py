@@ -1,6 +1,6 @@
 """The devices of a shared desktop that needs no display."""
 
-from node.sharing.input.events import DesktopState
+from node.sharing.input.events import DesktopState, InputEvent
 from node.sharing.input.keysyms import UNICODE
 from pipeline.sources.x11.monitors import Monitor
 
@@ -25,6 +25,12 @@ class FakeDevices:
         else:
             self.done.append([event.kind, *event.values])
         return True
+
+    def type_batch(self, keysyms, coming=()):
+        for typed, keysym in enumerate(keysyms):
+            if not self.apply(InputEvent("k", (keysym, "")), coming):
+                return typed
+        return len(keysyms)
 
     def cancel(self):
         self.released += 1

@@ -359,10 +359,43 @@ def test_rdp_devices_return_only_after_the_guest_has_stopped():
     assert not gate.usable(CONTROL)
 
 
-async def test_keys_typed_on_one_frame_age_separately_but_not_for_ever():
+async def test_keys_typed_on_one_frame_age_separately_but_not_for_ever(autojump_clock):
     async with visit() as (stage, viewer):
         frozen = {"seen": stage.frame}
         for key in "abcd":
             await viewer.send(viewer.make(["t", key]) | frozen)
             await trio.sleep(15)
         assert (stage.typed, viewer.lost) == ("abc", input_queue.TOO_OLD)
+
+
+async def test_busy_desktop_catches_up_with_a_guest_who_types_on(monkeypatch, autojump_clock):
+    async def slow_thread(_desktop, act):
+        await trio.sleep(0.2)
+        return act()
+
+    monkeypatch.setattr(SharedDesktop, "_in_input_thread", slow_thread)
+    text = 5 * "the report is due on Monday\n"
+    async with visit() as (stage, viewer):
+        for key in text:
+            await viewer.do(["t", key])
+        await trio.sleep(input_queue.AGE_MAX_S + 1)
+        assert (stage.typed, viewer.lost) == (text, None)
+
+
+async def test_lagging_video_does_not_age_keys_but_a_stall_does(autojump_clock):
+    async with visit() as (stage, viewer):
+        for frame, key in enumerate("abcd", stage.frame):
+            await viewer.send(viewer.make(["t", key]) | {"seen": frame})
+            await trio.sleep(10)
+        stalled = viewer.make(["t", "e"])
+        await trio.sleep(input_queue.AGE_MAX_S + 0.1)
+        await viewer.send(stalled)
+        assert (stage.typed, viewer.lost) == ("abcd", input_queue.TOO_OLD)
+
+
+async def test_batch_ends_before_a_key_that_may_not_be_applied(autojump_clock):
+    async with visit() as (stage, viewer):
+        stale = {"seen": stage.frame, "at": round(1000 * trio.current_time())}
+        await trio.sleep(input_queue.AGE_MAX_S + 1)
+        await viewer.send(viewer.make(["t", "ab"]), viewer.make(["t", "cd"]) | stale)
+        assert (stage.typed, viewer.lost) == ("ab", input_queue.TOO_OLD)
