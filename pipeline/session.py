@@ -124,6 +124,7 @@ async def record(
     notes: Sequence[Incident] = (),
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
+    on_failure: Callable[[Exception], None] = lambda _error: None,
 ) -> Manifest:
     """Record until the sources end or `stop` is set, then store and return the session's manifest.
 
@@ -141,6 +142,7 @@ async def record(
 
     def failed(error: Exception) -> None:
         failures.append(error)
+        on_failure(error)
         stop.set()
 
     heads = _Heads(opening, terms.ephemeral, identity(opening, opening.network), opening.started)

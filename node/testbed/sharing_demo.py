@@ -166,11 +166,12 @@ async def _share(root: Path, owner: Path, guest: Guest, console: Console) -> Non
             command = _command_line(owner, "share", "--display", screen, "--admit", admit, "--files", str(transfers))
             sharing = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)
             nursery.start_soon(_end, sharing, nursery.cancel_scope)
-            link = ""
+            link, has_guest = "", False
             async for line in _lines(sharing):
                 console.say(line)
                 link = link or (line.strip() if is_link(line) else "")
-                if INVITED in line or line == REACHABLE:
+                if INVITED in line or (line == REACHABLE and not has_guest):  # that line also follows each outage
+                    has_guest = True
                     nursery.start_soon(_be_guest, guest(link or line.split()[-1]), console)
             await sharing.wait()
             nursery.cancel_scope.cancel()

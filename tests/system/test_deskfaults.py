@@ -3,6 +3,7 @@ lost.
 """
 
 import json
+import resource
 import signal
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -18,7 +19,7 @@ from pipeline.sources.x11.display import open_display
 from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program
 from tests.system.test_screen import MODE, paint_async, resizable, xrandr
-from tests.system.waiting import within
+from tests.system.waiting import awaited, within
 
 pytestmark = pytest.mark.system
 
@@ -32,6 +33,7 @@ class Page:
     def __init__(self, url: str) -> None:
         self._port, self._path = int(url.split(":")[2].partition("/")[0]), f"/{url.split('/', 3)[3]}desk"
         self._socket: Any = None
+        self.ending = ""
         self.frames, self.epochs, self.allowed, self.why, self.heard = 0, 0, list[str](), "", ""
 
     async def run(self) -> None:
@@ -47,6 +49,8 @@ class Page:
                             await self._socket.send_message(bytes((SharingMessageKind.SHOWN,)) + message[1:5])
                         self.epochs += message[0] == SharingMessageKind.EPOCH
                         self.heard += chr(message[0])
+                        if message[0] == SharingMessageKind.NO:
+                            self.ending = json.loads(message[1:])
                         if message[0] == SharingMessageKind.RIGHTS:
                             self.allowed = json.loads(message[1:])["allowed"]
             except* (ConnectionClosed, HandshakeError, OSError, trio.BrokenResourceError) as errors:
@@ -150,3 +154,16 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
         closed = await typed(homes.path(0), "verify", "last")
         node = (await typed(homes.path(1), "status"))["node"]
         assert (closed["valid"], closed["complete"], closed["guests"]) == (True, False, [node])
+
+
+async def test_guest_is_told_of_the_failure_that_ends_a_session(tmp_path: Path) -> None:
+    homes = Homes(tmp_path)
+    homes.make([0, 1])
+    async with homes.daemon(0), homes.daemon(1), resizable("640x480") as display:
+        await homes.met([0, 1])
+        await paint_async(display, (30, 60, 120))
+        async with program(homes.path(0), "share", "--display", display) as sharing:
+            invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+            async with guest(homes.path(1), invitation) as (_, page):
+                resource.prlimit(sharing._process.pid, resource.RLIMIT_FSIZE, (0, 0))
+                assert (await awaited("end", lambda: page.ending)).startswith("the session is over: ")

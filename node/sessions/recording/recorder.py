@@ -159,6 +159,8 @@ class Recorder:
         self._missing_changed = trio.Event()
         self.breached = ""
         """The policy violation that ended the session, if any."""
+        self.failure = ""
+        """The public reason of the failure that ended the session, if any."""
         self.participants = list[Participant]()
         """The participants for the manifest; more may be added until the session ends."""
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
@@ -265,6 +267,7 @@ class Recorder:
                 notes=self.notes,
                 participants=self.participants,
                 begun=begun,
+                on_failure=self.fail,
             )
             nursery.cancel_scope.cancel()
         return manifest
@@ -309,6 +312,12 @@ class Recorder:
         while True:
             portal.set_paused(is_paused=self.is_quiet)
             await self.wait_pause_changed()
+
+    def fail(self, error: Exception) -> None:
+        """End the session because of a failure, so that guests are not told that the owner has ended it."""
+        if not self.stop.is_set():
+            self.failure = public_reason(error)
+            self.stop.set()
 
     def breach(self, what: str) -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""

@@ -56,6 +56,8 @@ async def _open_socket(
     try:
         stream = WatchedStream(await dial(), patience_s)
     except DialFailedError as error:
+        if isinstance(error.__cause__, OSError):  # no request has left this computer
+            raise UnavailableError(f"this computer's tor does not answer ({error.__cause__.strerror})") from error
         raise UnavailableError(f"the link is unreachable: {error}") from error
     async with stream, bare_nursery() as nursery:
         with _handshaking():

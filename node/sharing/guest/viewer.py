@@ -9,6 +9,7 @@ page initiates the reconnect.
 
 import json
 import secrets
+import textwrap
 import webbrowser
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
@@ -248,7 +249,8 @@ class Visit:
                     if self._reports_failure:
                         self._reports_failure = False
                         self._print(f"Cannot connect to the desktop: {error}. {self.advice}")
-                    await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
+                    reason = textwrap.shorten(str(error), REASON_BYTES_MAX - 8, placeholder=" …")  # "…" has 3 bytes
+                    await page.aclose(TRY_AGAIN, reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
                 nursery.cancel_scope.cancel()
 
     async def _take_over(self, page: Page) -> bool:

@@ -272,7 +272,7 @@ class SharingHost:
             await recorder.stop.wait()
             portal = recorder.portal
             interruption = portal.interruption if portal and portal.ended.is_set() else ""
-            reason = recorder.breached or interruption or takeover_reason(self._folder)
+            reason = recorder.breached or interruption or takeover_reason(self._folder) or recorder.failure
             await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
             await self._entrance.streams.drain()
 
