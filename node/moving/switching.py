@@ -21,7 +21,7 @@ from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import genesis_trust
 from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
-from node.files.failures import clear_failure
+from node.files.failures import clear_failure, load_failures
 from node.home.data_directory import Home
 from node.home.replica_location import replica_directory
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
@@ -45,6 +45,20 @@ from pipeline import durable
 PARKED: Final = "parked"
 """Like FORMER, for the rows that backups leave out because they must never be stale."""
 _PAGE_ROWS: Final = 256
+_NETWORK_ACTIVITIES: Final = frozenset(
+    {
+        "checkpoint",
+        "contacts",
+        "final-block",
+        "onion",
+        "payout-problem",
+        "payouts-due",
+        "traffic",
+        DISK_FAILURE,
+        MOVE_FAILURE,
+    }
+)
+"""Background work that may never run again after a move, so that nothing else would clear its failure."""
 _SET_ASIDE: Final = {
     **dict.fromkeys(parts.ARCHIVED_ON_MOVE, FORMER),
     **dict.fromkeys(parts.PARKED_ON_MOVE, PARKED),
@@ -156,12 +170,11 @@ async def _clear(home: Home, store: Store) -> None:
     await trio.to_thread.run_sync(_empty, home.chain)
     if (trusted := TRUSTED_BLOCK.read(home.trusted_block)) and trusted.block.voters:  # not the new invitation's
         home.trusted_block.unlink()
-    for activity in ("checkpoint", "final-block"):
-        clear_failure(home.path, activity)
     for file in (home.leaving, home.provisional, home.offered_checkpoint, home.accepted_checkpoint):
         file.unlink(missing_ok=True)
-    for activity in ("contacts", "onion", "payout-problem", "payouts-due", "traffic", DISK_FAILURE, MOVE_FAILURE):
-        clear_failure(home.path, activity)  # they may never run again
+    for activity in load_failures(home.path):
+        if activity.partition(".")[0] in _NETWORK_ACTIVITIES:
+            clear_failure(home.path, activity)
 
 
 async def _put_back(home: Home, store: Store, network: Network) -> None:

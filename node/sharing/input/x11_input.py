@@ -26,6 +26,7 @@ from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.owner_activity import OwnerActivity
 from node.sharing.input.x11_barrier import XBarrier
 from node.sharing.input.x11_keyboard import XKeyboard
+from pipeline.sources.activity.audit_buffer import key_class
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import Monitor, monitors, select_monitor
 
@@ -106,6 +107,9 @@ class X11InputInjector(InputInjector):
         return self._top_level
 
     def _apply(self, event: InputEvent, coming: Sequence[int]) -> bool:
+        # GTK sees no double click if the window manager replays the first press while the second is down.
+        if event.is_press and self._barrier.is_press_unread:
+            return False
         if self._keyboard.lingering or not super()._apply(event, coming):
             return False
         if event.kind == "k":
@@ -114,6 +118,14 @@ class X11InputInjector(InputInjector):
             if event.is_paste_key or event.values in _COPY_KEYS:
                 self._barrier.after_clipboard_key(is_paste=event.is_paste_key)
         return True
+
+    def _type_batch(self, keysyms: Sequence[int], coming: Sequence[int]) -> int:
+        if self._keyboard.lingering or not (typed := self._keyboard.strokes(keysyms, "")):
+            return super()._type_batch(keysyms, coming)
+        self._display.sync()
+        for keysym in keysyms[:typed]:
+            self._count("key", key_class(keysym), held=False)
+        return typed
 
     def _is_incomplete(self) -> bool:
         return bool(self._keyboard.lingering)
@@ -164,7 +176,10 @@ class X11InputInjector(InputInjector):
             xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
         self._display.sync()
         # Waiting for the program after the press as well would lengthen the click.
-        self._barrier.after_button(0 if down else window)
+        if down:
+            self._barrier.after_press()
+        else:
+            self._barrier.after_release(window)
 
     def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
         if not self._keyboard.stroke(keysym, modifiers):

@@ -307,6 +307,21 @@ async def test_double_click_never_arrives_as_two_single_clicks(delay, presses, r
         assert (stage.devices.done.count(PRESS), viewer.lost) == (presses, reason)
 
 
+async def test_double_click_that_a_slow_desktop_splits_stops_later_keys(autojump_clock):
+    async with visit() as (stage, viewer):
+        await viewer.do(*CLICK)
+        apply = stage.devices.apply
+
+        def apply_slowly(*args):
+            autojump_clock.jump(0.5)
+            return apply(*args)
+
+        stage.devices.apply = apply_slowly
+        await viewer.do(PRESS, RELEASE, ["t", "a"])
+        await trio.sleep(5)
+        assert (stage.typed, viewer.lost) == ("", input_queue.SPLIT_CLICK)
+
+
 async def test_older_viewer_is_stopped_after_late_keys_until_a_click(autojump_clock):
     async with visit() as (stage, viewer):
         viewer.guest.acknowledge(stage.frame)
@@ -342,3 +357,45 @@ def test_rdp_devices_return_only_after_the_guest_has_stopped():
     gate.note_presses(Presses(key, Counter()), CONTROL, 10)
     gate.connect(30)
     assert not gate.usable(CONTROL)
+
+
+async def test_keys_typed_on_one_frame_age_separately_but_not_for_ever(autojump_clock):
+    async with visit() as (stage, viewer):
+        frozen = {"seen": stage.frame}
+        for key in "abcd":
+            await viewer.send(viewer.make(["t", key]) | frozen)
+            await trio.sleep(15)
+        assert (stage.typed, viewer.lost) == ("abc", input_queue.TOO_OLD)
+
+
+async def test_busy_desktop_catches_up_with_a_guest_who_types_on(monkeypatch, autojump_clock):
+    async def slow_thread(_desktop, act):
+        await trio.sleep(0.2)
+        return act()
+
+    monkeypatch.setattr(SharedDesktop, "_in_input_thread", slow_thread)
+    text = 5 * "the report is due on Monday\n"
+    async with visit() as (stage, viewer):
+        for key in text:
+            await viewer.do(["t", key])
+        await trio.sleep(input_queue.AGE_MAX_S + 1)
+        assert (stage.typed, viewer.lost) == (text, None)
+
+
+async def test_lagging_video_does_not_age_keys_but_a_stall_does(autojump_clock):
+    async with visit() as (stage, viewer):
+        for frame, key in enumerate("abcd", stage.frame):
+            await viewer.send(viewer.make(["t", key]) | {"seen": frame})
+            await trio.sleep(10)
+        stalled = viewer.make(["t", "e"])
+        await trio.sleep(input_queue.AGE_MAX_S + 0.1)
+        await viewer.send(stalled)
+        assert (stage.typed, viewer.lost) == ("abcd", input_queue.TOO_OLD)
+
+
+async def test_batch_ends_before_a_key_that_may_not_be_applied(autojump_clock):
+    async with visit() as (stage, viewer):
+        stale = {"seen": stage.frame, "at": round(1000 * trio.current_time())}
+        await trio.sleep(input_queue.AGE_MAX_S + 1)
+        await viewer.send(viewer.make(["t", "ab"]), viewer.make(["t", "cd"]) | stale)
+        assert (stage.typed, viewer.lost) == ("ab", input_queue.TOO_OLD)
