@@ -12,6 +12,7 @@ from node.joining.sync.trusted_block import write_trusted_block
 from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.network_file import Timing
 from node.store.chainrows import read_rows
+from tests.system.crash import answer, lucid
 from tests.system.homes import typed
 from tests.system.old_network import OldNetwork
 from tests.system.waiting import awaited
@@ -95,7 +96,7 @@ async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(net
             await network.reaches(0, honest)
             async with network.daemon(2):
                 assert (await stuck(network, 2, "conflicting final blocks"))["height"] == 0
-                assert "chain.stuck" in str(await typed(new.path, "doctor"))
+                assert "conflicting final blocks" in str(answer(lucid(new.path, "doctor")))
                 await invite(network, 2, 0, honest.final)
                 await network.reaches(2, honest)
         shutil.rmtree(new.chain)
