@@ -283,9 +283,13 @@ class PayrollCalculator:
 
     # ------------------------------------------------------------------ the chain
 
-    async def _snapshot(
-        self, span: PeriodSpan, before: Payroll | None, progress: CloseProgress, listed: Payroll | None
-    ) -> tuple[Snapshot, tuple[str, ...]]:
+    async def _blocks_of(
+        self, span: PeriodSpan, before: Payroll | None, progress: CloseProgress
+    ) -> tuple[int, int, bytes | None, int]:
+        """Return a period's first and last block, the last one's hash, and the first block that is stored whole.
+
+        Missing blocks are fetched from the peers first.
+        """
         timing = self._terms.genesis.timing
         times = [
             self._chain.executor.spec.time_of(at * timing.month_hours * timing.hour_slots)
@@ -298,6 +302,12 @@ class PayrollCalculator:
             await progress(f"payout period {span.period}: older blocks")
             await self._old_blocks.fetch(since_s=0 if before is None else times[0])  # the first needs every holder
             begin, last, name, whole = await self._chain.executor.ask("between", *times)
+        return begin, last, name, whole
+
+    async def _snapshot(
+        self, span: PeriodSpan, before: Payroll | None, progress: CloseProgress, listed: Payroll | None
+    ) -> tuple[Snapshot, tuple[str, ...]]:
+        begin, last, name, whole = await self._blocks_of(span, before, progress)
         rows = [] if listed is None else listed.rows()
         unseen = []
         if whole > max(1, begin):
