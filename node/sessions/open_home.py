@@ -19,7 +19,7 @@ from node.sessions.timestamps.files import TimestampFiles
 from node.store import Store, redofile
 from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore
-from node.store.integrity import REDO
+from node.store.integrity import REDO, REDO_MAGIC
 from node.wallet.vault import Secrets
 
 
@@ -73,12 +73,27 @@ async def open_store(
     """
     home.store.mkdir(mode=0o700, exist_ok=True)
     async with engine(home, stays=stays) as plain:
-        position = plain.peek(REDO, ())
-        if home.network.exists() and await trio.to_thread.run_sync(redofile.replay_has_gaps, home.redo, position):
+        if home.network.exists():
+            await _doubt_unverified_votes(home, plain)
+        yield await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
+
+
+async def _doubt_unverified_votes(home: Home, store: Store) -> None:
+    """Suspend the voter if the redo log cannot show that the store has its last votes.
+
+    Without any voting record, the keys tell whether they have signed. Records in MongoDB have their second copy there.
+    """
+    position = store.peek(REDO, ())
+    header, size = redofile.header_and_size(home.redo)
+    if header.startswith(REDO_MAGIC) and size > redofile.HEADER_BYTES:
+        if await trio.to_thread.run_sync(redofile.replay_has_gaps, home.redo, position):
             from node.store.voting_record import doubt_voting_record  # imports the consensus
 
             await trio.to_thread.run_sync(doubt_voting_record, home.redo)
-        yield await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
+    elif position is not None and store.count("journal") and not home.config().store_at:
+        from node.store.voting_record import doubt_stored_votes  # imports the consensus
+
+        await doubt_stored_votes(store)
 
 
 @asynccontextmanager

@@ -95,9 +95,9 @@ def replay_has_gaps(file: Path, position: bytes | None) -> bool:
     """
     header, size = header_and_size(file)
     applied = int.from_bytes((position or b"")[REDO_ID_BYTES:], "big")
-    if size <= HEADER_BYTES or applied == size:
-        return False
     is_same_file = position is not None and position[:REDO_ID_BYTES] == header[len(REDO_MAGIC) :]
+    if size <= HEADER_BYTES or (is_same_file and applied == size):
+        return False
     intact = applied if is_same_file else HEADER_BYTES
     with file.open("rb") as log:
         for body, end in _entries(log, intact):

@@ -3,8 +3,13 @@
 from pathlib import Path
 
 from consensus.machine.signatory import IN_DOUBT, SILENCE
-from node.store import redofile
+from node.store import Put, Store, redofile
 from node.store.rows import row_key
+
+
+async def doubt_stored_votes(store: Store) -> None:
+    """Put a suspension in a store from which the redo log is about to be written. Raises NoSpaceError, OSError."""
+    await store.commit([Put("journal", SILENCE, IN_DOUBT)])
 
 
 def doubt_voting_record(redo: Path) -> None:

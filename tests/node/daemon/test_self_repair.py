@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.history.ancestry import key_of
-from consensus.machine.signatory import SILENCE
+from consensus.machine.signatory import IN_DOUBT, SILENCE
 from node.alerts import load_alerts
 from node.daemon import self_repair
 from node.daemon.self_repair import REBUILDS_MAX, SelfRepair
@@ -124,6 +124,20 @@ async def test_vote_that_is_lost_from_both_copies_suspends_the_voter(home, loss)
         (home.store / DATA).unlink()
     rows = await run(home)
     assert (rows["replicas"], [*rows["journal"]]) == (REPLICAS, [SILENCE])
+
+
+@pytest.mark.parametrize("loss", ["removed", "emptied", "only its header", "magic", "ID"])
+async def test_votes_that_the_redo_log_cannot_confirm_are_in_doubt_in_both_copies(home, loss):
+    data = bytearray(home.redo.read_bytes())
+    home.redo.unlink()
+    if loss in {"magic", "ID"}:
+        data[0 if loss == "magic" else redofile.HEADER_BYTES - 1] ^= 1
+        home.redo.write_bytes(data)
+    elif loss != "removed":
+        home.redo.write_bytes(b"" if loss == "emptied" else data[: redofile.HEADER_BYTES])
+    assert await run(home) == INTACT | {"journal": {(b"key",): VOTE, SILENCE: IN_DOUBT}}
+    (home.store / DATA).unlink()
+    assert (await run(home))["journal"] == {(b"key",): VOTE, SILENCE: IN_DOUBT}
 
 
 async def test_entry_torn_by_a_crash_is_no_damage(home):
