@@ -117,8 +117,9 @@ def prepare_target(home: Home, copy: str) -> None:
         _set_aside(home)
         home.version.unlink(missing_ok=True)
         durable.sync(home.path)
-    # An earlier attempt may have written the files of a session that has been deleted since.
-    for directory in (home.store, *(home.path / name for name in parts.SESSION_DIRECTORIES)):
+    # An earlier attempt may have written the files of a session that has been deleted since. A pending checkpoint or
+    # a trusted block would override the snapshot's chain.
+    for directory in (home.store, home.sync, *(home.path / name for name in parts.SESSION_DIRECTORIES)):
         shutil.rmtree(directory, ignore_errors=True)  # a link or a mount point stays
         if directory.is_dir() and not directory.is_symlink() and not directory.is_mount():
             shutil.rmtree(directory)

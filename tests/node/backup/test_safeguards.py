@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.backup.restore_target import prepare_target
 from node.health.check_home import check_backup, records, records_and_redo_log
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DUE
@@ -35,6 +36,16 @@ def test_chunk_that_is_damaged_in_both_places_is_not_backed_up(machine, disk):
     for words in ([], [], ["check"], []):
         assert load_receipts(machine.home.backups)[0].complete == {intact}
         assert machine.backup(*words).code == 1
+
+
+def test_restore_drops_a_pending_checkpoint_and_the_trusted_block(machine):
+    home = machine.home
+    home.sync.mkdir()
+    files = (home.accepted_checkpoint, home.offered_checkpoint, home.trusted_block)
+    for file in files:
+        file.write_bytes(b"of another chain")
+    prepare_target(home, "snapshot")
+    assert not any(file.exists() for file in files)
 
 
 def test_older_snapshot_gains_the_unreleased_holds(machine):
