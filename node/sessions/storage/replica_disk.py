@@ -59,16 +59,20 @@ class ReplicaDisk:
         self.files = files
         self.marker = files.marker = _marker_of(node)
         self._glitches = deque[float](maxlen=GLITCHES)
+        self._failing_since: dict[Digest, float] = {}
 
     def check(self, expected: Sequence[Digest], now_s: float) -> str | None:
         """Look at the disk, and return its problem. `expected` is a sample of the replicas that have records."""
         with self.files.lock:
             try:
                 self._recognise(expected)
+                self._give_up_unreadable(expected, now_s)
                 problem = self._health_problem(now_s)
             except (UnavailableError, UsageError) as error:
+                self._failing_since.clear()
                 problem = str(error)
             except OSError as error:
+                self._failing_since.clear()
                 problem = self.describe(error)
             self.files.is_usable = problem is None
             return problem
@@ -134,6 +138,22 @@ class ReplicaDisk:
         if not expected:
             return (folder / MARKER).exists() or not os.path.lexists(folder)
         return 2 * present > len(expected)  # an earlier release may have downloaded some onto the mount point
+
+    def _give_up_unreadable(self, expected: Sequence[Digest], now_s: float) -> None:
+        """Treat a file as damaged once it has been unreadable for GLITCH_WINDOW_S on a disk that otherwise works."""
+        files = self.files
+        if (fault := files.fault) is None or files.other_folder is not None:  # a move may have rescued it
+            self._failing_since.clear()
+            return
+        name, _ = fault
+        if now_s - self._failing_since.setdefault(name, now_s) < GLITCH_WINDOW_S:
+            return
+        self._failing_since.clear()
+        others = [other for other in expected if other != name]
+        readable = sum(files.segments(other, [0]) is not None for other in others)
+        if 2 * readable >= len(others):
+            with suppress(OSError):  # the fault stays
+                files.remove_unreadable(name)
 
     def _health_problem(self, now_s: float) -> str | None:
         files = self.files

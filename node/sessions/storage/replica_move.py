@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from consensus.merkle import segment_root
 from node.exits import UnavailableError
 from node.home.replica_location import ReplicaLocation, directory_of, load_location
 from node.sessions.storage.replica_disk import ReplicaDisk
@@ -58,8 +59,9 @@ def _copy_all(disk: ReplicaDisk, source: Path, target: Path) -> Iterator[Path]:
     read_error = None
     for file in _files(disk, source):
         with _both(disk, source, target) as (old, new):
+            is_needed = file.suffix != ".part" and not _is_intact_replica(new / file)
             try:
-                data = None if file.suffix == ".part" else read_optional(old / file)
+                data = read_optional(old / file) if is_needed else None
             except OSError as error:
                 data, read_error = None, error
             if data is not None and read_optional(new / file) != data:
@@ -77,8 +79,7 @@ def _empty_other(disk: ReplicaDisk) -> Iterator[Path]:
     other, current = directory_of(disk.home, location.other), directory_of(disk.home, location.current)
     for file in _files(disk, other):
         with _both(disk, other, current) as (old, new):
-            is_only_copy = file.suffix != ".part" and not (new / file).exists()
-            if is_only_copy and (data := read_optional(old / file)) is not None:
+            if _is_only_copy(old / file, new / file) and (data := read_optional(old / file)) is not None:
                 _write_verified(new, file, data)
             (old / file).unlink(missing_ok=True)
             durable.sync(old / file.parent)
@@ -89,6 +90,17 @@ def _empty_other(disk: ReplicaDisk) -> Iterator[Path]:
         disk.relocate(ReplicaLocation(location.current))
         (old / "move.tmp").unlink(missing_ok=True)
         (old / MARKER).unlink()
+
+
+def _is_only_copy(file: Path, counterpart: Path) -> bool:
+    if not counterpart.exists():
+        return file.suffix != ".part"
+    return not _is_intact_replica(counterpart) and _is_intact_replica(file)
+
+
+def _is_intact_replica(file: Path) -> bool:
+    """Return whether a file matches the root in its name. Either disk can decay during a move. Raises OSError."""
+    return file.suffix == ".replica" and file.exists() and segment_root(file.read_bytes()).hex() == file.stem
 
 
 @contextmanager

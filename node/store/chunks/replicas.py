@@ -37,6 +37,8 @@ KINDS: Final = ("replica", "leaves", "part", "deposit")
 FILE_NAME: Final = re.compile(rf"([0-9a-f]{{64}})\.({'|'.join(KINDS)})")
 _NOT_FAULTS: Final = (errno.ENOENT, errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 """The errors that say nothing about the health of a disk."""
+_LOST_DATA: Final = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
+"""The errors of a bad sector or a failed filesystem checksum."""
 
 
 class UnmarkedDirectoryError(OSError):
@@ -209,10 +211,19 @@ class ReplicaFiles:
         with self.lock, self._on_disk(name) as folder:
             for kind in KINDS:
                 read_optional(replica_path(folder, name, kind))
-            trial = replica_path(folder, name).with_name("probe.tmp")
-            trial.parent.mkdir(mode=0o700, exist_ok=True)
-            _write_synced(trial, name)
-            trial.unlink()
+            _try_writing(folder, name)
+
+    def remove_unreadable(self, name: Digest) -> None:
+        """Delete those of a replica's files whose content is lost, if the disk can be written. Raises OSError."""
+        with self.lock, self._on_disk(name) as folder:
+            _try_writing(folder, name)
+            for kind in KINDS:
+                try:
+                    read_optional(replica_path(folder, name, kind))
+                except OSError as error:
+                    if error.errno not in _LOST_DATA:
+                        raise
+                    replica_path(folder, name, kind).unlink()
 
     # Deposit files
 
@@ -328,6 +339,13 @@ def _hash(file: BinaryIO) -> tuple[Digest, int, bytes]:
         size += len(block)
         leaves += (blake3(block[at : at + SEGMENT]).digest() for at in range(0, len(block), SEGMENT))
     return root(leaves), size, b"".join(leaves)
+
+
+def _try_writing(folder: Path, name: Digest) -> None:
+    trial = replica_path(folder, name).with_name("probe.tmp")
+    trial.parent.mkdir(mode=0o700, exist_ok=True)
+    _write_synced(trial, name)
+    trial.unlink()
 
 
 def _write_synced(file: Path, data: bytes) -> None:

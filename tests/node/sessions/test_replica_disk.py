@@ -115,6 +115,25 @@ def test_read_errors_pause_the_disk_and_release_nothing(world, monkeypatch):
     assert not world.problem()
 
 
+@pytest.mark.parametrize(("kind", "unreadable", "lost"), [("replica", 1, 1), ("deposit", 1, 0), ("replica", 3, 0)])
+def test_file_that_stays_unreadable_is_given_up_only_on_a_working_disk(world, monkeypatch, kind, unreadable, lost):
+    world.kill(OWNER)
+    files = [world.file(chunk, kind) for chunk in world.chunks[:unreadable]]
+    with monkeypatch.context() as patches:
+        for file in files:
+            fail_on(patches, file.name, (os, "open"), (Path, "open"))
+        world.served()
+        for _ in range(2):
+            world.tend()
+        assert "is failing" in world.problem()
+        assert all(file.exists() for file in files)
+        world.clock.jump(GLITCH_WINDOW_S)
+        world.perform(world.upkeep.check)
+        assert [file.exists() for file in files] == [unreadable > 1] * unreadable
+    world.tend()
+    assert (world.held(), world.problem()) == ({*world.chunks[lost:]}, "")
+
+
 def test_repeated_short_errors_count_as_a_failing_disk(world, monkeypatch):
     for _ in range(GLITCHES):
         assert not world.problem()
@@ -225,6 +244,14 @@ def test_interrupted_move_keeps_serving_and_deleting(world, usb, steps):
     assert (world.files.folder, world.served()) == (usb, {*world.chunks[1:]})
     assert (usb / parked).read_text() == "content"
     assert [file.name for file in world.home.replicas.rglob("*") if file.is_file()] == ["notes"]
+
+
+@pytest.mark.parametrize(("steps", "is_abandoned"), [(9, False), (9, True), (10, False)])
+def test_move_keeps_the_intact_copy_when_the_one_in_use_decays(world, usb, steps, is_abandoned):
+    list(islice(move_replicas(world.disk, str(usb)), steps))
+    max(map(world.file, world.chunks)).write_bytes(b"")
+    list(move_replicas(world.disk, "" if is_abandoned else str(usb)))
+    assert world.served() == {*world.chunks}
 
 
 def test_another_name_for_the_same_directory_moves_nothing(world, tmp_path, usb):
