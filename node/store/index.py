@@ -41,10 +41,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple, NewType, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, NewType, TypeAlias
 
 from blake3 import blake3
-from pycrdt import Doc, Map, MapEvent, TransactionEvent
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
@@ -55,6 +54,9 @@ from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released un
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
+
+if TYPE_CHECKING:
+    from pycrdt import Map, MapEvent, TransactionEvent
 
 KIND: Final = b"\x02"
 TEXT_MAX: Final = 2000
@@ -105,6 +107,8 @@ class Index:
     def __init__(
         self, masters: Sequence[bytes], client: int | None = None, one_use: Callable[[], bytes] = lambda: os.urandom(8)
     ) -> None:
+        from pycrdt import Doc, Map  # an idle daemon reads only the view, and saves the memory
+
         self._keys = dict(derive_key(master) for master in masters)
         self._newest = derive_key(masters[-1])
         self._one_use = one_use
@@ -127,7 +131,7 @@ class Index:
             *(root.observe(partial(self._note_keys, name)) for name, root in self._roots.items() if name != "devices"),
         ]
 
-    def _note_keys(self, root: str, event: MapEvent) -> None:
+    def _note_keys(self, root: str, event: "MapEvent") -> None:
         for key in event.keys:  # type: ignore[attr-defined]
             self._key_events += 1
             parts = _parse_key(key, 2 if root in _SETS else 1)
@@ -142,7 +146,7 @@ class Index:
         self._changed = {}
         return changed
 
-    def _note_update(self, event: TransactionEvent) -> None:
+    def _note_update(self, event: "TransactionEvent") -> None:
         self._updates.append(bytes(event.update))
 
     # Merging
@@ -250,6 +254,8 @@ class Index:
         wanted = {session.hex() for session in named if session in sessions}
         if content.covers is None or not wanted:
             return bool(wanted)
+        from pycrdt import Doc, Map  # as in __init__
+
         document = Doc[_Values]()
         document.apply_update(content.update)
         roots = [document.get(root, type=Map).keys() for root in ("labels", *_SETS)]

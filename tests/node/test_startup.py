@@ -37,6 +37,7 @@ def test_collector_resumes_after_a_failed_import():
             "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restore consensus.machine.signatory",
         ),
         ("node.web.__main__", "Crypto pycrdt rlp"),
+        ("node.daemon.wiring", "pycrdt"),
         ("node.tron.worker", "Crypto cryptography importlib.abc"),
     ],
 )
