@@ -46,6 +46,8 @@ class XBarrier:
         self._waits = deque[Wait]()
         self.is_press_unread = False
         """Whether the window manager's grab may still hold the last press back."""
+        self.is_drag_unread = False
+        """Whether a further movement could still be merged into the last one of a drag."""
 
     def close(self) -> None:
         """Close the connection."""
@@ -62,7 +64,7 @@ class XBarrier:
     def clear(self) -> None:
         """Stop waiting."""
         self._waits.clear()
-        self.is_press_unread = False
+        self.is_press_unread = self.is_drag_unread = False
         self._readers.forget()
 
     def window_under_pointer(self) -> int:
@@ -83,6 +85,11 @@ class XBarrier:
         self.is_press_unread = True
         self._waits.append(self._wait_for_press())
 
+    def after_drag(self, window: int = 0) -> None:
+        """Note the last movement of a drag. The program of `window` has to read it, as well as the window manager."""
+        self.is_drag_unread = True
+        self._waits.append(self._wait_for_drag(window))
+
     def after_release(self, window: int) -> None:
         """Note the release of a button in a window."""
         self._waits.append(self._wait_for_click(window))
@@ -99,6 +106,12 @@ class XBarrier:
         yield from self._wait_for_manager()
         self.is_press_unread = False
         yield from self._wait_for_manager()
+
+    def _wait_for_drag(self, window: int) -> Wait:
+        if not is_same_client(self._display, window, self._manager_window()):
+            yield from self._wait_for_program(window)
+        yield from self._wait_for_manager()  # last, because a program with its own title bar hands the drag over
+        self.is_drag_unread = False
 
     def _wait_for_click(self, window: int) -> Wait:
         yield from self._wait_for_manager()

@@ -8,6 +8,7 @@ protocols.
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from math import dist
 from typing import Final
 
 from Xlib import XK, X, error
@@ -22,6 +23,7 @@ from node.sharing.input.injector import (
     may_move_focus,
     wheel_buttons,
 )
+from node.sharing.input.input_queue import NEAR_PIXELS
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.owner_activity import OwnerActivity
 from node.sharing.input.x11_barrier import XBarrier
@@ -34,6 +36,11 @@ SIDE_MAX: Final = 0x7FFF
 """The maximum width and height of a screen in the X protocol."""
 CLOSING_S: Final = 3.0
 """How long busy programs get to read the last spare keys before their mappings are removed."""
+DROP_MOVEMENTS: Final = 2
+"""How often a drag's last position is sent and read before the release.
+
+A late program merges the waiting movements into one, which only starts the drag. It takes another to move anything.
+"""
 _COPY_KEYS: Final = frozenset({(XK.XK_c, "c"), (XK.XK_C, "cs"), (XK.XK_x, "c"), (XK.XK_Insert, "c")})
 
 
@@ -55,6 +62,9 @@ class X11InputInjector(InputInjector):
         self._focused = self._top_level = 0
         self._hovered: object = None
         self._earlier_drag_source: object = None
+        self._pressed_window = 0
+        self._is_dragging = False
+        self._drop_movements = 0
 
     @property
     def owner_is_active(self) -> bool:
@@ -110,13 +120,31 @@ class X11InputInjector(InputInjector):
         # GTK sees no double click if the window manager replays the first press while the second is down.
         if event.is_press and self._barrier.is_press_unread:
             return False
-        if self._keyboard.lingering or not super()._apply(event, coming):
+        if event.kind in {"m", "b"} and self._barrier.is_drag_unread:
             return False
+        if self._keyboard.lingering or self._prepare_drop(event) or not super()._apply(event, coming):
+            return False
+        if not self._pressed:
+            self._is_dragging = False
+        elif event.kind == "m" and self._drag_origin:
+            self._is_dragging |= dist(event.values, self._drag_origin) > NEAR_PIXELS
+            self._drop_movements = 0
         if event.kind == "k":
             if may_move_focus(event):
                 self._barrier.after_shortcut(self._keyboard.release_modifiers)
             if event.is_paste_key or event.values in _COPY_KEYS:
                 self._barrier.after_clipboard_key(is_paste=event.is_paste_key)
+        return True
+
+    def _prepare_drop(self, event: InputEvent) -> bool:
+        """Repeat the last movement if the event would end a drag too early, and return whether it has to wait."""
+        is_drop = self._is_dragging and event.kind == "b" and not event.values[1]
+        if not (is_drop and self._aim and self._drop_movements < DROP_MOVEMENTS):
+            return False
+        if self._barrier.is_passed():  # Openbox ignores movements that were made before it had handled the press
+            self._point(*self._aim)
+            self._drop_movements += 1
+            self._barrier.after_drag(self._pressed_window)
         return True
 
     def _type_batch(self, keysyms: Sequence[int], coming: Sequence[int]) -> int:
@@ -134,6 +162,9 @@ class X11InputInjector(InputInjector):
         self._keyboard.release_modifiers()
         self._cover.unmap()
         self._barrier.clear()
+        if self._is_dragging:  # Openbox merges movements across a release, and would take the window along
+            self._is_dragging = False
+            self._barrier.after_drag()
         self._readers.forget_unfocused()
 
     def _abort_drag(self) -> None:
@@ -168,9 +199,10 @@ class X11InputInjector(InputInjector):
         self._display.sync()
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        window = self._barrier.window_under_pointer()
         if not self._pressed:
             self._earlier_drag_source = self._drag_source()
-        window = self._barrier.window_under_pointer()
+            self._pressed_window = window
         # Pressing the keys again for the release would be a double tap of Shift or Ctrl, which programs act on.
         with self._keyboard.holding(modifiers, with_keys=down):
             xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)

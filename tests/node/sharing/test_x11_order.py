@@ -26,6 +26,7 @@ pytestmark = pytest.mark.component
 
 LEFT, RIGHT = ["m", 100, 100], ["m", 420, 100]
 ALT_TAB, PASTE = ["k", "Tab", "a"], ["k", "Insert", "s"]
+TITLE, PULL = ["m", 100, 10], [["m", 120, 50], ["m", 150, 120]]
 PASTES_CLIPBOARD = "*VT100.translations: #override Shift<Key>Insert: insert-selection(CLIPBOARD)"
 
 
@@ -51,6 +52,16 @@ class Terminals:
     def apply(self, *actions):
         for event in parse_actions(actions):
             assert self.injector.apply(event)
+
+    async def position(self):
+        output = await xdotool(self.display, "search", "--name", "left", "getwindowgeometry", "--shell")
+        fields = dict(line.split("=") for line in output.splitlines())
+        return int(fields["X"]), int(fields["Y"])
+
+    async def burst(self, *actions):
+        """Apply mouse actions as the queue does, without waiting for the desktop to settle."""
+        for event in parse_actions(actions):
+            await awaited("mouse action", lambda event=event: self.injector.observe() and self.injector.apply(event))
 
     async def paste_lines(self, *lines):
         for line in lines:
@@ -175,18 +186,39 @@ async def test_keys_wait_for_the_halted_program_whose_copy_is_pasted(tmp_path):
             await stage.expect("copied\n", "")
 
 
+async def test_drag_moves_the_window_although_the_window_manager_merges_its_movements(tmp_path):
+    async with terminals(tmp_path) as stage:
+        x, y = await stage.position()
+        async with during_halt(stage.manager, stage.burst, TITLE, CLICK[0], *PULL, CLICK[1], RIGHT):
+            pass
+        await stage.send()
+        assert await stage.position() == (x + 50, y + 110)
+
+
+async def test_halted_program_delays_the_release_of_a_drag_but_not_of_a_shaky_click(tmp_path):
+    async with terminals(tmp_path) as stage:
+        with stopped(stage.processes["left"]):
+            stage.apply(LEFT, CLICK[0], ["m", 102, 101], CLICK[1])
+        async with during_halt(stage.processes["left"], stage.burst, CLICK[0], *PULL, CLICK[1]) as is_waiting:
+            assert is_waiting()
+
+
 async def test_cancelled_drag_returns_the_window_and_types_nothing(tmp_path):
     async with terminals(tmp_path) as stage:
 
-        async def geometry():
-            return await xdotool(stage.display, "search", "--name", "left", "getwindowgeometry")
+        async def cancel_and_move_on():
+            stage.injector.cancel()
+            await stage.burst(LEFT)
 
-        before = await geometry()
-        await stage.send(["m", 100, 10], CLICK[0], ["m", 120, 50], ["m", 150, 120], ["k", "F9", ""])
-        assert await geometry() != before
-        stage.injector.cancel()
-        await stage.send(LEFT, *CLICK, ["t", "l\n"])
-        assert await geometry() == before
+        before = await stage.position()
+        await stage.send(TITLE, CLICK[0], PULL[0])
+        with within(lambda: "the window does not follow the pointer"):
+            while await stage.position() == before:
+                await stage.send(PULL[1])
+        async with during_halt(stage.manager, cancel_and_move_on):
+            pass
+        await stage.send(*CLICK, ["t", "l\n"])
+        assert await stage.position() == before
         await stage.expect("l\n", "")
 
 
