@@ -20,7 +20,7 @@ from consensus.backoff import RetryDelays
 from consensus.encoding import MalformedError
 from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, NodeId, SessionId
-from consensus.records import pack
+from consensus.records import pack, unpack
 from node.log import EventLog
 from node.net.host import Host
 from node.overlay.feeds.entries import LogName
@@ -31,7 +31,7 @@ from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index import metadata_archive, metadata_archive_parts
 from node.sessions.index.annotations import Annotations
-from node.sessions.index.catalog_format import FILE_PREFIX, Holders
+from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import edition_row
@@ -386,10 +386,9 @@ class Restoration:
         if orphans:
             async for key, _ in self._store.scan(CATALOG, ("edition",)):
                 orphans.discard(bytes(key[2])[:FILE_PREFIX])  # type: ignore[arg-type]
-            async for (
-                session
-            ) in self._annotations.deleted_sessions():  # a storage node may have been offline when it was deleted
-                orphans -= (await self._restore.hints(session)).keys()
+            # Storage nodes may still have files of deleted sessions and of superseded metadata archives.
+            async for _, row in self._store.scan(CATALOG, ("holders",)):
+                orphans.difference_update(unpack(HolderRecord, row).by_file())
         return len(orphans)
 
     def _is_orphan(self, chunk: Digest) -> bool:

@@ -9,14 +9,14 @@ Memory and idle CPU time therefore do not grow with the number of sessions, and 
 corrected.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 import trio
 
 from consensus.encoding import MalformedError, encode
-from consensus.ids import Digest, Millis, SessionId
+from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.records import unpack
 from node.net.host import Host
 from node.overlay.replicas.custody_table import CopiesChanged
@@ -244,8 +244,9 @@ class SessionReview:
             self.on_unfinished(session)
         is_settled = dossier is not None and not any(map(self._library.chunks.has, unknown))
         if dossier is not None and weakest is not None:
-            rows += self._catalog.queue(self._index_bodies(dossier, copies))
-            is_settled &= await self._retire(session, copies.keys(), copies[weakest] or 0)
+            older = await editions_of(self._store, session, copies.keys())
+            rows += self._catalog.queue(self._index_bodies(dossier, copies, older))
+            is_settled &= await self._retire(session, older, copies[weakest] or 0)
         standing = replication_status.standing_of(summary, weakest, lambda file: copies[file] or 0, self._wanted.copies)
         return standing._replace(unsettled=int(not is_settled))
 
@@ -259,8 +260,13 @@ class SessionReview:
                 self._long[session] = trio.current_time() + LONG_S
         return summary
 
-    def _index_bodies(self, dossier: Placement, copies: Mapping[Digest, int | None]) -> list[bytes]:
-        """Return the pointer to a session's metadata archive, and its holder record once placement has finished."""
+    def _index_bodies(
+        self, dossier: Placement, copies: Mapping[Digest, int | None], older: Sequence[Digest]
+    ) -> list[bytes]:
+        """Return the pointer to a session's metadata archive, and its holder record once placement has finished.
+
+        A second record names the files of `older` archives, which a restore would otherwise take for a lost session.
+        """
         secrets = self._library.secrets
         if dossier.generation >= len(secrets.masters):
             return []
@@ -269,11 +275,14 @@ class SessionReview:
         if held and not any(map(self._inventory.is_placing, copies)):
             record = HolderRecord.of(dossier.session, {file: self._inventory.recorded_holders(file) for file in held})
             bodies.append(write_holder_record(record, dossier.generation, secrets))
+        if older:
+            owner = NodeId(secrets.identity.public)  # their storage nodes may not have sent a receipt yet
+            record = HolderRecord.of(dossier.session, {file: [(owner, 0)] for file in older})
+            bodies.append(write_holder_record(record, dossier.generation, secrets))
         return bodies
 
-    async def _retire(self, session: SessionId, current: Collection[Digest], copies: int) -> bool:
+    async def _retire(self, session: SessionId, older: Sequence[Digest], copies: int) -> bool:
         """Withdraw superseded metadata archives if the current one is as safe; return whether none is left."""
-        older = await editions_of(self._store, session, current)
         if not older:
             return True
         if await retire_metadata_archives(self._library, self._inventory, self._catalog, session, older, copies):

@@ -2,6 +2,7 @@
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -22,6 +23,7 @@ from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
 from node.sessions.index.pointer import write_pointer
 from node.sessions.records import load_one
+from node.sessions.replicas import review
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
@@ -203,11 +205,16 @@ async def test_archives_of_earlier_release_are_distinguished_from_chunks():
 
 async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, monkeypatch):
     monkeypatch.setattr(metadata_archive, "BYTES_MAX", 2000)
+    # The disk is lost before superseded archives are withdrawn.
+    monkeypatch.setattr(review, "retire_metadata_archives", AsyncMock(return_value=False))
+    abandoned_part = b"part of an archive that was superseded before it had a pointer"
     secrets, made = Secrets.generate(), small()
     session = made.opening.session
     async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
+            await owner.sessions._place_file(session, 0, abandoned_part)
             await record(owner, made)
+            await until(lambda: owner.replication.copies(metadata_archive.name(abandoned_part)) > 0)
             await wait_until_replicated(owner, 1)
             before, parts = await load_one(owner.opened.store, session), owner.replication.archive_placements(session)
             assert len(parts) > 3
