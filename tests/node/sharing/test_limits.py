@@ -76,7 +76,8 @@ async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> N
             await guest.send(SharingMessageKind.PASTE, text)
         while "paste" in stage.desk.allowed:
             await trio.sleep(0.001)
-        assert [line for line in stage.trail if line[0] != "input_lost"][-3:] == [
+        # The second paste is a loss if it was queued behind the first, and a request if it came after the right ended.
+        assert [line for line in stage.trail if line[0] not in {"input_lost", "ask"}][-3:] == [
             ("allow", {"right": "mouse"}),
             ("paste", {"node": KEYS[0].public.hex(), "characters": 3}),
             ("deny", {"right": "paste", "spent": True}),
