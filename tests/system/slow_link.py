@@ -15,6 +15,7 @@ PART_BYTES, QUEUED_PARTS = 4096, 128
 """A Tor circuit buffers about 500 kB before the sender has to wait."""
 DIRECTIONS: Final = ("from the dialler", "to the dialler")
 RECENT_S: Final = 2.0
+STEADY_S: Final = 4
 
 Dial = Callable[[], Awaitable[trio.SocketStream]]
 
@@ -28,6 +29,13 @@ class SlowCircuit:
     is_frozen: bool = False
     deliveries: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=64))
     """The time and size of the latest parts that reached the dialler."""
+    sent_at: deque[float] = field(default_factory=lambda: deque(maxlen=1024))
+    """When the dialler sent its latest parts."""
+
+    def answers_pings(self) -> bool:
+        """A guest pings steadily, even in a stall. The daemons' connection uses the same proxy, but only in bursts."""
+        seconds_ago = {int(trio.current_time() - at) for at in self.sent_at}
+        return seconds_ago.issuperset(range(STEADY_S)) and len(self.recent()) >= 4 and not self.is_frozen
 
     def recent(self) -> list[int]:
         return [size for at, size in self.deliveries if at > trio.current_time() - RECENT_S]
@@ -47,7 +55,7 @@ class SlowLink:
 
     def desktop_circuits(self) -> list[SlowCircuit]:
         """Return the circuits that answer a guest's pings, starting with the one that carries the picture."""
-        pinged = (circuit for circuit in self.circuits if len(circuit.recent()) >= 4 and not circuit.is_frozen)
+        pinged = (circuit for circuit in self.circuits if circuit.answers_pings())
         return sorted(pinged, key=lambda circuit: -sum(circuit.recent()))
 
     async def vary_delay(self) -> None:
@@ -76,6 +84,8 @@ class SlowLink:
         async def read() -> None:
             with send, suppress(trio.BrokenResourceError):
                 while data := await source.receive_some(PART_BYTES):
+                    if direction == DIRECTIONS[0]:
+                        circuit.sent_at.append(trio.current_time())
                     await send.send((trio.current_time() + circuit.round_trip_s / 2, bytes(data)))
 
         async with trio.open_nursery() as nursery:

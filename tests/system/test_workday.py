@@ -1,9 +1,13 @@
 """One round of the shared-desktop soak test, and its rules for detecting frozen video and needless losses."""
 
+from random import Random
+
 import pytest
 import trio
+from trio.testing import memory_stream_pair
 
 from tests.system.freezes import PictureWatch
+from tests.system.slow_link import DIRECTIONS, SlowLink
 from tests.system.workday import Workday, run
 
 pytestmark = pytest.mark.system
@@ -14,6 +18,34 @@ async def test_guest_can_work_despite_latency_and_stalls() -> None:
     day = await run(0, seed=1, browser="chromium")
     assert day.faults == [], day.summary()
     assert day.watch.recoveries, day.summary()
+
+
+async def test_burst_on_another_connection_is_not_taken_for_a_spare_circuit(autojump_clock, nursery) -> None:
+    async def echo(stream):
+        async for data in stream:
+            await stream.send_all(data)
+
+    async def dial():
+        far, server = memory_stream_pair()
+        nursery.start_soon(echo, server)
+        return far
+
+    async def send(count):
+        client, near = memory_stream_pair()
+        nursery.start_soon(link.serve, near)
+        for _ in range(count):
+            await client.send_all(b"ping")
+            await trio.sleep(0.4)
+
+    link = SlowLink(Random(1), dial, 0, (0.3, 0.3))
+    link.stall(6, DIRECTIONS[1:])
+    nursery.start_soon(send, 100)
+    await trio.sleep(1)
+    await send(5)
+    await trio.sleep_until(6.1)
+    desktop, daemon = link.circuits
+    assert len(daemon.recent()) == 5
+    assert link.desktop_circuits() == [desktop]
 
 
 def watch_with_a_stall() -> PictureWatch:
