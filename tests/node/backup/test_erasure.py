@@ -58,7 +58,7 @@ def record_with_parts(machine: Machine, word: str) -> str:
     """Record a session that has `word` in its label, journal, timestamp and metadata archive."""
     session = machine.record()
     assert machine.run("label", session, f"{word} label").code == 0
-    for directory, name in (("journals", "0.damaged"), ("timestamps", "token")):
+    for directory, name in (("journals", "0.damaged"), ("timestamps", "opening"), ("timestamps", "manifest")):
         (machine.path / directory / session).mkdir(parents=True, exist_ok=True)
         (machine.path / directory / session / name).write_text(f"{word} {directory}")
     archive = f"{word} archive".encode()
