@@ -21,6 +21,7 @@ from consensus.history.checkpoint_sync import (
     VerifiedCheckpoint,
     accept,
     encode_sections,
+    replaced_tables,
     sections,
     split,
 )
@@ -360,3 +361,8 @@ def test_proof_is_stored_without_handovers_and_served_complete(source: SyncSourc
     rows = rows_of(accept(source.spec, source.last, verify))
     assert read_proof(rows["proof", (b"last",)]).hand_overs == ()
     assert sections(lambda table, key: rows.get((table, (key,)))) == source.last
+
+
+def test_branches_are_replaced_only_on_a_node_behind_the_checkpoint() -> None:
+    assert replaced_tables(has_reached=True) == ("credits",)
+    assert {"credits", "branches"} <= {*replaced_tables(has_reached=False)}

@@ -205,3 +205,14 @@ def test_blocks_stay_in_memory_until_the_host_has_stored_them(monkeypatch):
     assert not tree.pages
     cluster.run(END + 4)
     assert tree.pages
+
+
+def test_replay_stops_at_a_valid_block_that_the_index_does_not_name(monkeypatch):
+    tree = stalled().up[0].participant.tree
+    page = [*tree.pages][-1]
+    *earlier, last = tree._pages.entries(page)
+    stored = tree._pages._stored
+    other = bytes(32)
+    monkeypatch.setattr(tree._pages, "entries", lambda _page: [*earlier, last._replace(id=other)])
+    monkeypatch.setattr(tree._pages, "_stored", lambda table, key: stored(table, last.id if key == other else key))
+    assert [state.id for _, state in tree._pages.replay(page)] == [entry.id for entry in earlier] != []

@@ -416,6 +416,19 @@ def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
     assert state_snapshot(me) == before
 
 
+def test_block_is_judged_again_after_a_local_execution_fault() -> None:
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
+    block = make_block(cluster, me, 5)
+    _, (request,) = me.on_record(cluster.now, Topic.BLOCKS, pack(block), STRANGER)
+    assert isinstance(request, ExecutePayload)
+    assert me.on_payload_executed(cluster.now, request.call, valid=None) == []
+    assert block_id(block.header, NETWORK) not in me.tree
+    assert deliver(cluster, me, Topic.BLOCKS, block)[0] is Acceptance.ACCEPT
+    assert block_id(block.header, NETWORK) in me.tree
+
+
 # ---------------------------------------------------------------------- time
 
 
