@@ -24,7 +24,7 @@ from node.chain.outbox_rows import CLOSE
 from node.exits import UnavailableError
 from node.runtime.worker_frames import VerbFault
 from node.runtime.worker_rpc import WorkerClient
-from node.store.damage import report_damage
+from node.store.damage_reports import report_damage
 
 FULL_S: Final = 5.0
 """The retry interval when the disk is full."""

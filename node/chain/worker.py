@@ -25,7 +25,13 @@ with permanent_imports():
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
-    from node.store.damage import CRASHED, DatabaseDamagedError, listening_for_damage, recording_crashes, take_crash
+    from node.store.damage_reports import (
+        CRASHED,
+        DatabaseDamagedError,
+        listening_for_damage,
+        recording_crashes,
+        take_crash,
+    )
     from pipeline.programs import enter
 
 

@@ -28,7 +28,7 @@ from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import redofile
 from node.store.compaction import has_space
-from node.store.damage import CRASHED, DatabaseDamagedError, listening_for_damage, recording_crashes, take_crash
+from node.store.damage_reports import CRASHED, DatabaseDamagedError, listening_for_damage, recording_crashes, take_crash
 from node.store.inspection import Inspection
 from node.store.integrity import DATA, REDO_MAGIC
 from node.store.lmdb import owning

@@ -20,7 +20,7 @@ from consensus.blocks.compression import MARK, compress, expand
 from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import keccak256
 from node.store.compaction import has_space, install_successor, successor_of
-from node.store.damage import CORRUPTION, report_damage
+from node.store.damage_reports import CORRUPTION, report_damage
 from node.store.integrity import DATA, is_truncated
 from node.store.residency import Residency
 

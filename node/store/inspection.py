@@ -17,7 +17,7 @@ import lmdb
 
 from consensus.ids import Network
 from node.store import redofile
-from node.store.damage import CORRUPTION
+from node.store.damage_reports import CORRUPTION
 from node.store.integrity import REDO, REDO_ID_BYTES, REDO_MAGIC, is_consistent, is_truncated
 from node.store.rows import decode, encode, row_key
 from pipeline.programs import enter

@@ -29,7 +29,7 @@ from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
-from node.store.damage import CORRUPTION, report_damage
+from node.store.damage_reports import CORRUPTION, report_damage
 from node.store.integrity import (
     COMPACTION_REQUEST,
     DATA,

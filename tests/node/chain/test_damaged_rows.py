@@ -18,7 +18,7 @@ from node.chain.execution.transactions import sign
 from node.chain.voting.token_holders import balances
 from node.secp256k1 import address_of
 from node.store.chainrows import bundle, open_rows
-from node.store.damage import DatabaseDamagedError
+from node.store.damage_reports import DatabaseDamagedError
 from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 pytestmark = pytest.mark.component

@@ -20,7 +20,7 @@ from node.log import EventLog
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import Put, redofile
-from node.store.damage import DatabaseDamagedError, report_damage
+from node.store.damage_reports import DatabaseDamagedError, report_damage
 from node.store.integrity import DATA
 from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
 from pipeline.clock import wall_ms
