@@ -216,7 +216,7 @@ def test_an_unusable_cache_is_reported_and_stops_nothing(machine, kind):
     machine.home.backups.mkdir(exist_ok=True)
     (obstacle := machine.home.backups / "copies").touch()
     cache.save_note(kind, ["name"])
-    assert list(load_failures(machine.path)) == [f"backup-{kind}"]
+    assert [activity.partition(".")[0] for activity in load_failures(machine.path)] == [f"backup-{kind}"]
     assert cache.cached_snapshots() == set()
     assert str(obstacle) in str(list(check_state_files(machine.home)))
     obstacle.unlink()
