@@ -221,13 +221,21 @@ class ChainSyncer:
         references = [*dict.fromkeys(positions.values())] if trusted is None else [trusted]
         if trusted is not None and own.height >= trusted.height:
             references = [own]
-        dissenters = [peer for peer in positions if await self._dissents(peer, positions[peer], references)]
+        dissenters = {peer: at for peer, at in positions.items() if await self._dissents(peer, at, references)}
         agreeing = {peer: at for peer, at in positions.items() if peer not in dissenters}
         self._has_conflict = bool(dissenters) and (trusted is None or not agreeing)
         if self._has_conflict:
-            self._report_conflict(dissenters[0], trusted and references[0])
-        else:  # blocks of another chain cannot attach to this node's own final block
-            await self._seek(agreeing, references, is_contested=bool(dissenters) and references != [own])
+            self._report_conflict(next(iter(dissenters)), trusted and references[0])
+        else:
+            is_contested = references != [own] and await self._may_extend(own, dissenters)
+            await self._seek(agreeing, references, is_contested=is_contested)
+
+    async def _may_extend(self, own: TrustedBlock, positions: Mapping[NodeId, TrustedBlock]) -> bool:
+        """Return whether the blocks of one of these peers could attach to this node's own final block."""
+        for peer, position in positions.items():
+            if not own.height or not await self._dissents(peer, position, [own]):
+                return True
+        return False
 
     async def _seek(
         self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], *, is_contested: bool
