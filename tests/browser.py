@@ -151,6 +151,10 @@ class Browser:
         url = page if isinstance(page, str) else page.as_uri()
         await self._ask("POST", f"{self._session}/url", {"url": url})
 
+    async def reload(self) -> None:
+        """Reload the page."""
+        await self._ask("POST", f"{self._session}/refresh", {})
+
     async def type(self, text: str) -> None:
         """Type a text. WebDriver uses private-use characters for keys that produce no text."""
         keys = [{"type": kind, "value": letter} for letter in text for kind in ("keyDown", "keyUp")]
