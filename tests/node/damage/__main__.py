@@ -101,7 +101,7 @@ def sweep_all(used, is_chosen):
     entries = {kind.split("/")[0] for kind in seen}
     for entry in sorted((set(PATHS) - entries | absent) - NOT_SWEPT.keys()):
         yield f"{entry}: neither in the used data directory nor in NOT_SWEPT"
-    for entry in sorted((entries | NOT_SWEPT.keys()) - set(PATHS)):
+    for entry in sorted((entries | {path.split("/")[0] for path in NOT_SWEPT}) - set(PATHS)):
         yield f"{entry}: not listed in node/sessions/parts.py"
     print(f"swept {count} cases")
 
