@@ -89,6 +89,7 @@ const BY_KIND = {
   ended: ({ reason }, who) => say(`${who} was shut out with the message “${reason}”`, `${who} wurde mit der Meldung „${reason}“ ausgeschlossen`),
   point: (_, who) => say(`${who} pointed at the screen`, `${who} hat auf den Bildschirm gezeigt`),
   guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist nur zum Zusehen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
+  input_lost: (event, who) => because(say(`Input from ${who} was discarded`, `Eingaben von ${who} wurden verworfen`), event),
   left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
   name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
   chat: ({ node, text }, who) => say(`${node === "owner" ? "The owner" : who} wrote: “${text}”`, `${node === "owner" ? "Der Eigentümer" : who} schrieb: „${text}“`),
