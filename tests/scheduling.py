@@ -104,11 +104,13 @@ class Gate:
 
         The locks are POSIX locks, which a forked child does not inherit. A process holds one place at a time.
         """
-        with (self.directory / f"place-{os.getpid()}").open("w") as file:
-            file.write(str(weight))
-            file.flush()
+        with (self.directory / f"place-{os.getpid()}").open("a") as file:
             with (self.directory / "queue").open("w") as queue:
                 fcntl.lockf(queue, fcntl.LOCK_EX)
+                # Only now: the worker ahead may have found the last place locked, and be about to read its weight.
+                file.truncate(0)
+                file.write(str(weight))
+                file.flush()
                 self._wait_for_capacity(weight)
                 fcntl.lockf(file, fcntl.LOCK_EX)
             yield

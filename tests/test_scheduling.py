@@ -69,6 +69,15 @@ def test_idle_time_admits_more_workers_than_cores(tmp_path, monkeypatch):
             pass
 
 
+def test_a_weight_stays_readable_while_its_worker_queues_again(tmp_path, monkeypatch):
+    gate, weights = Gate(tmp_path, 2), []
+    with gate.admit(1):
+        (place,) = tmp_path.glob("place-*")
+    monkeypatch.setattr(scheduling.fcntl, "lockf", lambda *_: weights.append(place.read_text()))
+    with gate.admit(2):
+        assert (weights[0], weights[-1]) == ("1", "2")
+
+
 def test_the_tables_name_existing_tests():
     for name in SLOWEST:
         assert (ROOT / name).exists(), name
@@ -138,3 +147,10 @@ def test_tests_that_a_dead_worker_did_not_finish_fail(tmp_path):
     done = run_suite(tmp_path, 2, test_a=dying, test_b="def test_elsewhere(): pass\n")
     assert (done.returncode, counts(tmp_path / "report.xml").failed) == (1, 2)
     assert re.findall(r"FAILED \S+::(\w+)", (tmp_path / FAILURES).read_text()) == ["test_dies", "test_after"]
+
+
+def test_an_error_in_a_plugin_of_a_worker_is_shown(tmp_path):
+    plugin = "def pytest_runtest_protocol(): raise ValueError('broken plugin')\n"
+    done = run_suite(tmp_path, 1, conftest=plugin, test_a="def test_never_starts(): pass\n")
+    assert done.returncode == 1
+    assert "ValueError: broken plugin" in done.stderr

@@ -8,6 +8,7 @@ with its own temporary directory. Only the parent prints.
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from itertools import chain, pairwise
@@ -72,6 +73,10 @@ class _Sender:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._parent.send(self._config.hook.pytest_report_to_serializable(config=self._config, report=report))
+
+    @pytest.hookimpl(trylast=True)  # after pytest has stopped capturing
+    def pytest_internalerror(self, excrepr: object) -> None:
+        print(excrepr, file=sys.stderr, flush=True)  # pytest reports it on standard output, which a worker discards
 
 
 def _work(config: pytest.Config, items: Iterator[pytest.Item], parent: Connection) -> None:
