@@ -96,7 +96,7 @@ def test_the_weekly_report_reads_one_week_of_ten_years_of_rewards(home: Home, mo
         return {"rewards": rewards, "next": blocks.stop if blocks.stop <= height else None, "height": height}
 
     monkeypatch.setattr(monthly_earnings, "ask", ask)
-    monkeypatch.setattr(report_data, "ask", ask, raising=False)
+    monkeypatch.setattr(report_data, "ask", ask)
     assert report_data.collect_report_data(home, Millis(height * slot_ms + 1)).blocks == 7 * DAY_MS // slot_ms
 
 

@@ -158,12 +158,12 @@ async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_
         assert await exit_code_of_restore(owner) == 3
 
 
-async def test_unindexed_chunks_are_reported(tmp_path):
+async def test_unindexed_chunks_are_reported(tmp_path, monkeypatch):
     secrets, made = Secrets.generate(), small()
     async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
             # the disk fails before the archive is made
-            owner.sessions._file = lambda _session: trio.lowlevel.checkpoint()
+            monkeypatch.setattr(owner.sessions, "_publish_archive", AsyncMock())
             await record(owner, made)
             await until(lambda: all(owner.replication.copies(chunk.file) == 3 for chunk in made.chunks))
             (row,) = (await call(owner, "status"))["newest"]
