@@ -1,6 +1,8 @@
 """Each end of a link gives up a circuit that has gone silent, but not one that is only slow or idle."""
 
 from contextlib import asynccontextmanager, suppress
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -8,10 +10,11 @@ from trio.testing import memory_stream_pair
 
 from node.net.http import PrefixedStream
 from node.sharing.guest import link_guest
-from node.sharing.guest.link_guest import LinkConnector, LinkVisit
-from node.sharing.links.circuit_gateway import GUEST_SILENCE_S
+from node.sharing.guest.link_guest import LinkConnector, LinkVisit, open_temporary_circuit
+from node.sharing.links.circuit_gateway import GUEST_SILENCE_S, CircuitGateway
 from node.sharing.protocol import DIALOG_S
 from node.sharing.protocol import SharingMessageKind as Kind
+from node.tor.onion import onion_of
 from tests.node.sharing.linked import LinkedHarness
 from tests.node.sharing.test_desktop import KEYS
 
@@ -31,6 +34,13 @@ class Circuit:
                 await trio.sleep(self.byte_s if is_slow else 0)
                 with suppress(trio.BrokenResourceError):
                     await sink.send_all(part)
+
+    async def dial(self, nursery, gateway, *_address):
+        (ours, near), (far, theirs) = memory_stream_pair(), memory_stream_pair()
+        nursery.start_soon(lambda: self.carry(near, far, is_slow=False))
+        nursery.start_soon(lambda: self.carry(far, near, is_slow=True))
+        nursery.start_soon(gateway.serve, theirs)
+        return ours
 
 
 class BrowserStream(PrefixedStream):
@@ -57,17 +67,10 @@ class Page:
 
 
 @asynccontextmanager
-async def linked():
+async def linked(**options):
     async with trio.open_nursery() as nursery:
-        stage, circuit = LinkedHarness(nursery, 1), Circuit()
-
-        async def dial():
-            (ours, near), (far, theirs) = memory_stream_pair(), memory_stream_pair()
-            nursery.start_soon(lambda: circuit.carry(near, far, is_slow=False))
-            nursery.start_soon(lambda: circuit.carry(far, near, is_slow=True))
-            nursery.start_soon(stage.gateway.serve, theirs)
-            return ours
-
+        stage, circuit = LinkedHarness(nursery, 1, **options), Circuit()
+        dial = partial(circuit.dial, nursery, stage.gateway)
         yield stage, circuit, LinkConnector(stage.link(10**9), KEYS[0], dial)
         nursery.cancel_scope.cancel()
 
@@ -98,6 +101,34 @@ async def test_silent_circuit_is_given_up_and_the_same_link_works_again(autojump
             assert Kind.WELCOME in page.kinds
             assert trio.current_time() - began == pytest.approx(deadline_s, abs=5)
         assert not visit.ended.is_set()
+
+
+async def test_connection_ends_after_a_minute_if_all_its_temporary_circuits_are_frozen(autojump_clock):
+    async def publish(announce):
+        announce(f"{onion_of(bytes(32))}.onion")
+        await trio.sleep_forever()
+
+    async def onion_dialer(_on_progress):
+        return SimpleNamespace(dial=partial(circuit.dial, nursery, CircuitGateway(stage.gateway._entrance)))
+
+    async def spread_and_freeze():
+        await trio.sleep(1)
+        stage.show_frame(1, key=True)
+        await trio.sleep(9)
+        (bundle,) = stage.gateway._entrance.bundles.values()
+        assert len(bundle.circuits) >= 3
+        circuit.is_cut = True
+
+    async with linked(publish=publish) as (stage, circuit, connector), trio.open_nursery() as nursery:
+        visit = LinkVisit(connector, await identify(connector), lambda _line: None)
+        tor, began = SimpleNamespace(onion_dialer=onion_dialer), trio.current_time()
+        visit._open_circuit = partial(open_temporary_circuit, tor, connector.silence)
+        nursery.start_soon(spread_and_freeze)
+        with trio.move_on_after(100):
+            await visit._relay(Page())
+        assert trio.current_time() - began == pytest.approx(10 + 60, abs=5)
+        assert not visit.ended.is_set()
+        nursery.cancel_scope.cancel()
 
 
 async def test_slow_message_and_open_consent_dialog_are_not_silence(autojump_clock):

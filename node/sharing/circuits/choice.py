@@ -23,9 +23,10 @@ AVOID_MS: Final = 10_000
 DRAIN_MS: Final = 2_000
 """How long a circuit stays open after the picture has left it, for the frames that are on their way."""
 DEAD_MS: Final = 10_000
-"""How far a circuit's answers may lag behind another's before it is closed."""
+"""How far a circuit's answers may lag behind another's before it is closed. Shared stalls do not count."""
 SHARED_STALL_MS: Final = 2_000
 """A silence of all circuits that lasts this long suggests that they share a relay."""
+STALLS_KEPT: Final = 16
 SAMPLES_MIN: Final = 4
 SAMPLES_KEPT: Final = 25
 """A circuit's round trip is the shortest of its recent ones, which leaves out the queues of the moment."""
@@ -70,11 +71,12 @@ class CircuitChoice(Generic[Key]):
         self.number = 1
         """Counts the choices, so that the owner can ignore one that a stalled circuit delivers late."""
         self._records = {first: _Record(now)}
-        self._pinged_at = self._dialled_at = self._all_silent_at = -inf
+        self._pinged_at = self._dialled_at = -inf
         self._doubted_at = inf
         self._heard_at = now
         self._dials = self._dialling = self._failures = 0
         self._was_all_silent = False
+        self._shared_stalls = deque[tuple[int, int]](maxlen=STALLS_KEPT)
 
     def on_dialled(self, now: int, circuit: Key | None) -> None:
         """Add the circuit that a dial has opened, or note that the dial has failed."""
@@ -95,6 +97,8 @@ class CircuitChoice(Generic[Key]):
 
     def on_heard(self, now: int, circuit: Key) -> None:
         """Note that a circuit has delivered any message."""
+        if now - self._heard_at >= SHARED_STALL_MS:
+            self._shared_stalls.append((self._heard_at, now))
         self._heard_at = now
         if circuit == self.chosen:
             self._doubted_at = inf
@@ -167,14 +171,15 @@ class CircuitChoice(Generic[Key]):
                 self._choose(now, circuit)
                 return
 
+    def _lag(self, answered: int, newest: int) -> int:
+        """Leave out shared stalls, so that the first circuit to recover from one does not condemn the others."""
+        stalled = sum(max(0, min(end, newest) - max(start, answered)) for start, end in self._shared_stalls)
+        return newest - answered - stalled
+
     def _losers(self, now: int) -> list[Key]:
         newest = max((record.answered for record in self._records.values() if record.samples), default=0)
         is_all_silent = now - self._heard_at >= SHARED_STALL_MS
-        if is_all_silent:  # the first circuit to recover from this must not condemn the others
-            self._all_silent_at = now
-        losers = [
-            one for one, record in self._records.items() if newest - max(record.answered, self._all_silent_at) > DEAD_MS
-        ]
+        losers = [circuit for circuit, record in self._records.items() if self._lag(record.answered, newest) > DEAD_MS]
         ranked = self._measured()
         if self._is_first_unwanted():
             ranked = [one for one in ranked if one != self._first]

@@ -20,6 +20,7 @@ from node.sharing.guest.link_guest import ADVICE, LinkConnector, LinkVisit, open
 from node.sharing.guest.rdp_guest import RdpVisit
 from node.sharing.guest.request import ConnectRequest, GrantAccess
 from node.sharing.guest.sign_in import sign_in
+from node.sharing.guest.silence import SilenceLimit
 from node.sharing.guest.standing_access import accept_grant, redeem_grant, wait_until_ended
 from node.sharing.guest.viewer import Visit, visit
 from node.sharing.guest.visit_file import VisitFile
@@ -136,9 +137,10 @@ class _Guest:
         config = self.home.config()
         spreads = config.tor_several_circuits and any(map(parse_multiaddr, invitation.addresses))
         async with open_command_tor(self.home, config) as tor:
-            open_circuit = partial(open_temporary_circuit, tor) if spreads else None
+            silence = SilenceLimit()
+            open_circuit = partial(open_temporary_circuit, tor, silence) if spreads else None
             kind = RdpVisit if self.request.rdp else Visit
-            create = partial(kind, self._ask, invitation, agree=accept, open_circuit=open_circuit)
+            create = partial(kind, self._ask, invitation, agree=accept, open_circuit=open_circuit, silence=silence)
             return await self._stay(create, ConnectResult(invitation.host, invitation.session), grant)
 
     def _ask(self, call: DaemonCall[Arguments, Result], args: Arguments, fd: int | None) -> Result:

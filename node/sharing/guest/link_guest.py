@@ -16,14 +16,14 @@ from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
 from node.net.websockets import wrap_client_stream
 from node.sharing.calls import ConsentArguments
-from node.sharing.guest.silence import SILENCE_S, WatchedStream
-from node.sharing.guest.viewer import RightsMessage, Visit
+from node.sharing.guest.silence import SilenceLimit, WatchedStream
+from node.sharing.guest.viewer import Visit
 from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
 from node.sharing.links.link import PORT, Link
 from node.sharing.links.link_handshake import GuestHandshake, LinkedDesktop
 from node.sharing.links.websocket_stream import WebSocketStream
-from node.sharing.protocol import DIALOG_S, BadMessageError, SharingMessageKind
+from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.tor.onion import BadOnionError, parse_onion
 from node.tor.socks import DialFailedError
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
@@ -72,7 +72,7 @@ async def _open_socket(
 
 @asynccontextmanager
 async def open_temporary_circuit(
-    tor: CommandTor, temporary_address: Callable[[], Awaitable[str]]
+    tor: CommandTor, silence: SilenceLimit, temporary_address: Callable[[], Awaitable[str]]
 ) -> AsyncIterator[WebSocketStream]:
     """Open an additional circuit for a visit by invitation. Raises UnavailableError."""
     host = await temporary_address()
@@ -80,7 +80,7 @@ async def open_temporary_circuit(
         dial = partial((await tor.onion_dialer(lambda _progress: None)).dial, parse_onion(host), PORT, host)
     except BadOnionError as error:
         raise UnavailableError(str(error)) from error
-    async with _open_socket(dial, host, "", lambda: DIALOG_S) as socket:
+    async with _open_socket(dial, host, "", silence.seconds) as socket:
         yield socket
 
 
@@ -90,8 +90,7 @@ class LinkConnector:
     def __init__(self, link: Link, identity: KeyPair, dial: Callable[[], Awaitable[trio.SocketStream]]) -> None:
         self.link = link
         self.identity = identity
-        self.patience_s = SILENCE_S
-        """How long a stream may be silent before it ends."""
+        self.silence = SilenceLimit()
         self._dial = dial
         self._handshake = GuestHandshake(link, identity)
         self._unused: WebSocketStream | None = None
@@ -140,7 +139,7 @@ class LinkConnector:
 
     def open_socket(self, _temporary_address: object = None) -> AbstractAsyncContextManager[WebSocketStream]:
         """Open a WebSocket on a new circuit, without a handshake. Raises UnavailableError."""
-        return _open_socket(self._dial, self.link.address, self.link.path, lambda: self.patience_s)
+        return _open_socket(self._dial, self.link.address, self.link.path, self.silence.seconds)
 
     async def _authenticate(self, socket: WebSocketStream) -> LinkedDesktop:
         await socket.send(SharingMessageKind.KEY, self._handshake.hello())
@@ -170,7 +169,14 @@ class LinkVisit(Visit):
         invitation = Invitation(desktop.owner, (), desktop.session, connector.link.secret, Millis(0))
         open_circuit = connector.open_socket if several_circuits else None
         super().__init__(
-            _no_daemon, invitation, print_line, _no_daemon, name=name, file=file, open_circuit=open_circuit
+            _no_daemon,
+            invitation,
+            print_line,
+            _no_daemon,
+            name=name,
+            file=file,
+            open_circuit=open_circuit,
+            silence=connector.silence,
         )
         self._connector = connector
         self.code = "" if connector.link.path else desktop.code  # nobody is at an unattended machine to compare it
@@ -187,10 +193,6 @@ class LinkVisit(Visit):
     async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""
         return self._connector.identity.sign(claim.domain, Network(bytes.fromhex(self._network)), receipt_message(seen))
-
-    def _rights(self, rights: RightsMessage) -> None:
-        """Wait longer during a pause, because a `share` that is suspended with Ctrl-Z answers nothing."""
-        self._connector.patience_s = DIALOG_S if rights.get("paused") else SILENCE_S
 
 
 def _no_daemon(*_arguments: object) -> NoReturn:

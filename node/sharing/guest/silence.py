@@ -1,6 +1,6 @@
-"""Notices that a link's circuit has gone silent, which tor may not report for many minutes.
+"""Notices that a circuit has gone silent, which tor may not report for many minutes.
 
-An invitation needs nothing like this, because the daemons' connection has its own keepalive.
+An invitation's first circuit is not watched, because the daemons' connection has its own keepalive.
 """
 
 from collections.abc import Callable
@@ -12,10 +12,22 @@ from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.net.endpoints import acknowledge_now
 from node.net.http import PrefixedStream
+from node.sharing.protocol import DIALOG_S
 
 SILENCE_S: Final = 60.0
 """How long a circuit may deliver no byte at all. The viewer has the same value, in link/silence.ts."""
 PING_S: Final = 10.0
+
+
+class SilenceLimit:
+    """How long the circuits of one visit may be silent."""
+
+    def __init__(self) -> None:
+        self.is_paused = False
+
+    def seconds(self) -> float:
+        """Wait longer during a pause, because a `share` that is suspended with Ctrl-Z answers nothing."""
+        return DIALOG_S if self.is_paused else SILENCE_S
 
 
 class WatchedStream(PrefixedStream):

@@ -33,6 +33,7 @@ from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
 from node.sharing.circuits.messages import FEATURE
 from node.sharing.guest.guest_files import FILES, GuestFiles
 from node.sharing.guest.receipt_signer import COUNTERSIGN_S, ReceiptSigner
+from node.sharing.guest.silence import SilenceLimit
 from node.sharing.guest.visit_file import NO_STATEMENTS, VisitFile
 from node.sharing.invitation import Invitation
 from node.sharing.policies.policy import describe_policy
@@ -133,9 +134,11 @@ class Visit:
         name: str = "",
         file: VisitFile | None = None,
         open_circuit: OpenCircuit | None = None,
+        silence: SilenceLimit | None = None,
     ) -> None:
         self._open_circuit = open_circuit
         """Set if the visit may use several circuits."""
+        self._silence = silence or SilenceLimit()
         self._may_spread = False
         self._ask = ask
         self._invitation = invitation
@@ -402,6 +405,7 @@ class Visit:
         elif not self._is_waiting:
             if was_waiting:
                 self._print("The owner has admitted you.")
+            self._silence.is_paused = bool(rights.get("paused"))
             self._rights(rights)
         elif not was_waiting:
             self._print(f"Waiting for the owner to admit you. {self.waiting_advice}")

@@ -147,6 +147,19 @@ async def test_circuits_that_recover_one_after_another_from_a_long_shared_stall_
     connection.assert_nothing_is_lost_or_repeated()
 
 
+async def test_dead_spares_are_replaced_although_shared_stalls_keep_coming(autojump_clock, nursery):
+    connection = await settled(nursery, [0.3] * 9)
+    dead = [wire for wire in connection.open if wire is not connection.chosen]
+    for wire in dead:
+        wire.freeze(inf)
+    for _ in range(3):
+        connection.chosen.freeze(3)
+        await trio.sleep(8)
+    assert [wire.is_open for wire in dead] == [False, False]
+    assert len(connection.open) == 2
+    connection.assert_nothing_is_lost_or_repeated()
+
+
 async def test_first_circuit_is_left_to_file_transfers_even_if_it_is_the_best(autojump_clock, nursery):
     connection = await settled(nursery, [0.2, *[0.3] * 8])
     assert not connection.wires[0].is_open

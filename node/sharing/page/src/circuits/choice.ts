@@ -8,6 +8,7 @@ const AVOID_MS = 10_000
 const DRAIN_MS = 2000
 const DEAD_MS = 10_000
 export const SHARED_STALL_MS = 2000
+const STALLS_KEPT = 16
 const SAMPLES_MIN = 4
 const SAMPLES_KEPT = 25
 const GAIN_MS = 20
@@ -47,7 +48,7 @@ export class CircuitChoice<Key> {
   private open: Candidate<Key>[]
   private pingedAt = -Infinity
   private dialledAt = -Infinity
-  private allSilentAt = -Infinity
+  private sharedStalls: { start: number; end: number }[] = []
   private doubtedAt = Infinity
   private dials = 0
   private dialling = 0
@@ -82,6 +83,8 @@ export class CircuitChoice<Key> {
   }
 
   onHeard(now: number, circuit: Key): void {
+    if (now - this.heardAt >= SHARED_STALL_MS)
+      this.sharedStalls = [...this.sharedStalls, { start: this.heardAt, end: now }].slice(-STALLS_KEPT)
     this.heardAt = now
     if (circuit === this.chosen) this.doubtedAt = Infinity
   }
@@ -158,11 +161,17 @@ export class CircuitChoice<Key> {
     if (better) this.choose(now, better)
   }
 
+  private lag(answered: number, newest: number): number {
+    let lag = newest - answered
+    for (const { start, end } of this.sharedStalls)
+      lag -= Math.max(0, Math.min(end, newest) - Math.max(start, answered))
+    return lag
+  }
+
   private losers(now: number): Candidate<Key>[] {
     const newest = Math.max(0, ...this.open.filter(({ samples }) => samples.length).map(({ answered }) => answered))
     const isAllSilent = now - this.heardAt >= SHARED_STALL_MS
-    if (isAllSilent) this.allSilentAt = now
-    const losers = this.open.filter(({ answered }) => newest - Math.max(answered, this.allSilentAt) > DEAD_MS)
+    const losers = this.open.filter(({ answered }) => this.lag(answered, newest) > DEAD_MS)
     let ranked = this.measured()
     if (this.isFirstUnwanted()) {
       ranked = ranked.filter((one) => one !== this.first)
