@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from node.joining.sync.trusted_block import write_trusted_block
 from node.network_spec.network_file import TIMINGS, Mode
 from tests.bench.measure import cpu_of, table
 from tests.system.old_network import OldNetwork
@@ -31,12 +32,13 @@ def _cost(pid):
 
 
 async def _join(network, number, replay_max, founder):
-    await network.add(number, f"replay_max = {replay_max}")
+    home = await network.add(number, f"replay_max = {replay_max}")
+    write_trusted_block(home, network.terms.network, replace(founder.final, voters=b""))  # as an invitation does
     began = time.monotonic()
     async with network.daemon(number) as daemon:
         # Frequent status calls would add to the node's CPU time.
         while (await network.until(number, bool))[-1]["chain"]["height"] < founder.participant.head().height:
-            await trio.sleep(2)
+            await trio.sleep(2 if replay_max else 10)
         cpu_s, written = _cost(daemon.pid)
     assert ("checkpoint.installed" in network.log(number)) == bool(replay_max), network.log(number)
     return cpu_s, written / 1e6, time.monotonic() - began
@@ -53,6 +55,7 @@ async def _measure(folder, blocks):
         await network.reaches(0, founder)
         fetched = await _join(network, 1, 500, founder)
         size = (network.path(0) / "sync/offer").stat().st_size
+        print(f"the checkpoint took {fetched[0]:.1f} CPU-s and {fetched[1]:.1f} MB; replaying", flush=True)
         replayed = await _join(network, 2, 0, founder)
     height = founder.participant.head().height
     print(f"{height:,} blocks, of which {founder.minted:,} mint; the checkpoint has {size / 1e6:.2f} MB")

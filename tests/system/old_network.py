@@ -4,11 +4,14 @@ Its only voter is not a daemon, so the chain does not grow, and nothing depends 
 """
 
 from collections import deque
+from contextlib import closing
 from functools import partial
 
 import trio
 
 from consensus.blocks.actions import BuildPayload, ExecutePayload, Keep, Wake
+from consensus.blocks.block import read_block
+from consensus.history.catchup import without_signatures
 from consensus.history.lineage import last_final
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.signatory import LocalKeys
@@ -28,7 +31,7 @@ from node.network_spec.timeline import calendar_of
 from node.secp256k1 import address_of
 from node.sessions.storage.store_location import engine
 from node.store import Put
-from node.store.chainrows import open_rows
+from node.store.chainrows import MAP_BYTES, LmdbRows
 from node.transport_setup import own_address
 from pipeline.clock import wall_ms
 from tests.consensus.worlds import key
@@ -46,7 +49,7 @@ class OldNetwork(Homes):
         carrier = network_file.Carrier.LOOPBACK
         bootstrap = []
         for number in range(servers):
-            node = await self._init(number)
+            node = await self.init(number)
             bootstrap.append(network_file.BootstrapNode(node, (own_address(Home(self.path(number)), carrier),)))
         genesis = network_file.Genesis(
             name="old",
@@ -66,7 +69,7 @@ class OldNetwork(Homes):
         for number in range(servers):
             await typed(self.path(number), "network", "join", str(self.folder / "file"))
 
-    async def _init(self, number, settings=""):
+    async def init(self, number, settings=""):
         await typed(self.path(number), "init", "--insecure-plaintext-keys")
         self.configure(number, settings)
         return bytes.fromhex((self.path(number) / "node-id").read_text())
@@ -76,16 +79,22 @@ class OldNetwork(Homes):
         self.set(number, f'{network}[web]\nlisten = ""\n[chain]\n{chain_settings}\n')
 
     async def add(self, number, chain_settings=""):
-        await self._init(number, chain_settings)
+        await self.init(number, chain_settings)
         await typed(self.path(number), "network", "join", str(self.folder / "file"))
         return Home(self.path(number))
 
-    async def write_chain(self, number, *, slots=None, history=0):
-        """Give a node the chain, and return its founder. Each `history` is signed with other era keys."""
+    async def write_chain(self, number, *, slots=None, history=0, replayable_from=1):
+        """Give a node the chain, and return its founder. Each `history` is signed with other era keys.
+
+        Blocks below `replayable_from` lack their signatures, as if the node had fetched them after a checkpoint.
+        """
         home = Home(self.path(number))
-        with open_rows(home.chain) as rows:
+        home.chain.mkdir(mode=0o700, exist_ok=True)
+        with closing(LmdbRows(home.chain, {"map_size": MAP_BYTES, "mode": 0o600, "sync": False})) as rows:
             founder = Founder(self.terms, rows, history)
             await trio.to_thread.run_sync(partial(founder.run, slots or self.slots))
+        for name in map(founder.participant.finalised.past.at, range(1, replayable_from)):
+            founder.rows["blocks", (name,)] = without_signatures(read_block(founder.participant.block(name)))
         home.store.mkdir(mode=0o700, exist_ok=True)
         async with engine(home) as store:
             await store.commit([Put(*name, row) for name, row in founder.rows.items() if name[0] != "journal"])
