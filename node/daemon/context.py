@@ -93,6 +93,8 @@ class DaemonContext:
         self.chain = self._chain()
         self.sync_problem: Callable[[], OwnProblem | None] = lambda: None
         """Returns how far the node has caught up with the chain, or why it cannot."""
+        self.has_chain: Callable[[], bool] = lambda: False
+        """Returns whether the node has caught up, and has all the chain data that it needs."""
         self.checkpoint_accepted = trio.Event()
         """Set when the next daemon has to install a fetched checkpoint."""
         self.tron = tron_of(opened.home, opened.config, terms)

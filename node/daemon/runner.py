@@ -228,6 +228,7 @@ class _RestartLoop:
                 nursery.start_soon(_extend_start_timeout, starting, daemon)
                 await nursery.start(daemon.run)
                 starting.cancel()
+                self._repair.has_chain = daemon.has_chain
                 with suppress(CommandError):  # a daemon that is starting cannot be notified of a revision
                     await self._renew_for_new_revision()
                 nursery.start_soon(self._renew_for_next_books, daemon)
@@ -238,6 +239,7 @@ class _RestartLoop:
                 self._repair.suspect_row()
             raise
         finally:
+            self._repair.has_chain = lambda: False
             if self._repair.damage:  # it may also have caused the earlier failures
                 self._refused.clear()
             elif isinstance(daemon.host.handling, Received):

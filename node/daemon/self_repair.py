@@ -2,7 +2,8 @@
 
     inspection, failed read or crash ──→ the node closes its databases ──→ the damaged one is set aside ──→ restart
 
-The restart does the rest: opening the store replays the redo log, and the chain is executed or fetched again.
+The restart does the rest: opening the store replays the redo log, and the chain is executed or fetched again. The
+damaged file stays until that has succeeded, because no other member may have its content.
 """
 
 import json
@@ -22,7 +23,7 @@ from node.console import format_count, format_time
 from node.exits import CommandError, UnavailableError
 from node.files.failures import clear_failure, load_failures, report_failure, reporting_failure
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.log import EventLog, error_location
 from node.network_spec.membership import joined_network
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
@@ -34,7 +35,7 @@ from node.store.integrity import DATA, REDO_MAGIC
 from node.store.lmdb import owning
 from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_repairs
 from node.store.rows import encode
-from node.store.salvage import LAST, UNSALVAGED, replace_database
+from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files, release_chain_files, replace_database
 from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
 
 REBUILDS_MAX: Final = 3
 """How often one database is rebuilt in a day. After that the node waits."""
+NEEDED_FILES_MAX: Final = 3
+"""How many damaged files of one database may hold the only copy of something. A further repair waits."""
 SMALL_STORE_BYTES: Final = 16 << 20
 """Up to this size, the whole store is inspected before each start. Of a larger one, only the voting record is."""
 INSPECTION_INTERVAL_S: Final = 3_600.0
@@ -53,9 +56,10 @@ _ALERT_WAIT_S: Final = 120.0
 """How long a node that cannot start waits for its alert to be sent."""
 _IDLE_FACTOR: Final = 10_000
 _SUSPECT_FACTOR: Final = 100
-"""The pause after an inspection as a multiple of its duration: normally, and when a task has failed since."""
+"""The pause after an inspection as a multiple of its duration: normally, and when there is a reason for another."""
 _CRASHES: Final = (-signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT, -signal.SIGFPE)
 _ACTIVITY: Final = "repair"
+_RELEASE: Final = "damaged-files"
 _BLOCKS: Final = "blocks"
 
 
@@ -83,6 +87,8 @@ class SelfRepair:
         """What waits for its repair, with the cause."""
         self.blocks: StoredBlocks | None = None
         """The blocks of the current daemon."""
+        self.has_chain: Callable[[], bool] = lambda: False
+        """Returns whether the current daemon has caught up, and has all the chain data that it needs."""
 
     async def run(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run `work`, which opens the databases, and run it again after each repair. Raises its other errors."""
@@ -93,10 +99,10 @@ class SelfRepair:
             while not self._is_stopping():
                 await self._inspect(is_complete=_size(home.store) <= SMALL_STORE_BYTES)
                 await self._repair_all()
-                if not self._is_stopping():
+                if not self._is_stopping() and not self.damage:
                     await self._run_until_damaged(work)
-                if not self.damage:
-                    return
+                    if not self.damage:
+                        return
 
     async def _run_until_damaged(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -106,10 +112,16 @@ class SelfRepair:
                 await work()
                 nursery.cancel_scope.cancel()
         except ExceptionGroup as group:
+            if len(errors := _errors_in(group)) > 1:  # the caller's message names only one
+                for error in errors:
+                    self._log.error("node.failed", error=repr(error), where=error_location(error))
             if not self.damage and group.split((CommandError, OSError))[1] is not None:
                 await self._inspect(is_complete=True)
-            if not self.damage:
-                raise group.exceptions[0] from group.exceptions[0].__cause__
+            if self.damage:
+                return
+            if len(group.exceptions) > 1:
+                raise
+            raise group.exceptions[0] from group.exceptions[0].__cause__
         finally:
             self.blocks = None
 
@@ -126,22 +138,34 @@ class SelfRepair:
     # Finding damage
 
     async def _watch(self) -> None:
-        """Inspect the store regularly, and soon after a task has failed, because a damaged row may be the cause."""
+        """Inspect the store regularly, soon after a task has failed, and before damaged files are given up."""
         failures = self._supervision.failures.total()
         inspected = trio.current_time()
         duration = 0.0
+        has_files = any(needed_files(folder, (WITH_CHAIN,)) for folder in (self._home.store, self._home.chain))
+        clear_failure(self._home.path, _RELEASE)
         while not self.damage:
             await trio.sleep(POLL_S)
             self._report_blocks()
             pause = max(INSPECTION_INTERVAL_S, _IDLE_FACTOR * duration)
-            if self._supervision.failures.total() > failures:
+            is_recovered = has_files and self.has_chain() and not (self.blocks and self.blocks.damaged)
+            if is_recovered or self._supervision.failures.total() > failures:
                 pause = _SUSPECT_FACTOR * duration
             if (started := trio.current_time()) - inspected >= pause:
                 failures = self._supervision.failures.total()
                 await self._inspect(is_complete=True)
                 inspected = trio.current_time()
                 duration = inspected - started
+                are_blocks_intact = self._inspection.is_replayable is not None and not self._inspection.blocks
+                if is_recovered and are_blocks_intact and not self.damage:
+                    has_files = False
+                    await trio.to_thread.run_sync(self._release_files)
         self._running.cancel()
+
+    def _release_files(self) -> None:
+        with reporting_failure(self._home.path, _RELEASE, "cannot remove the files of a finished repair"):
+            for folder in (self._home.store, self._home.chain):
+                release_chain_files(folder)
 
     async def _inspect(self, *, is_complete: bool) -> None:
         """Add the findings to `damage`. An inspection that fails for another reason, such as permissions, has none."""
@@ -209,14 +233,33 @@ class SelfRepair:
                 f"{format_time(times[-REBUILDS_MAX] + DAY_MS)}: replace the disk, which is probably failing"
             )
             await self._pause(lambda: len(self._repairs_today(path)) < REBUILDS_MAX)
+        if len(files := needed_files(path)) >= NEEDED_FILES_MAX and not self._is_stopping():
+            self._report_stop(
+                f"{path} is damaged again, and the files of earlier repairs may hold the only copy of some data, so "
+                f"the node waits: move {', '.join(file.name for file in files)} from there to another disk"
+            )
+            await self._pause(lambda: len(needed_files(path)) < NEEDED_FILES_MAX)
 
     async def _reset_chain(self) -> str:
         chain = self._home.chain
+        (chain / LAST).unlink(missing_ok=True)
         is_space_left = has_space(chain, _size(chain))
-        await trio.to_thread.run_sync(replace_database, chain, LAST)
-        if not is_space_left:
-            (chain / LAST).unlink(missing_ok=True)
-        return "the node rebuilds it from its blocks or from its peers, and you need do nothing"
+        await trio.to_thread.run_sync(replace_database, chain, WITH_CHAIN)
+        if is_space_left:
+            return "the node rebuilds it from its blocks or from its peers, and you need do nothing"
+        if await self._can_replay():
+            await trio.to_thread.run_sync(release_chain_files, chain)
+            return "the node rebuilds it from its blocks, and you need do nothing"
+        return (
+            "the node rebuilds it, but the disk may fill up. The old file may hold the only copy of the account state: "
+            f"free some space, or move {chain / WITH_CHAIN}* to another disk"
+        )
+
+    async def _can_replay(self) -> bool:
+        """Return whether the store alone is proved to hold everything from which the chain database was computed."""
+        store = self._home.store
+        await self._inspect(is_complete=True)
+        return bool(self._inspection.is_replayable) and store not in self.damage and not needed_files(store)
 
     async def _rewrite_log(self) -> str:
         async with open_store(self._home) as store:
@@ -232,19 +275,21 @@ class SelfRepair:
                 is_log_damaged = has_gaps or not _has_header(home.redo)
             if is_log_damaged:
                 await self._accept_damaged_log()
+            (home.store / LAST).unlink(missing_ok=True)
             has_chain = await self._salvage_chain()
             loses_chain = home.network.exists() and not has_chain
-            may_hold_more = loses_chain or is_log_damaged
-            aside = UNSALVAGED if may_hold_more and not (home.store / UNSALVAGED).exists() else LAST
-            await trio.to_thread.run_sync(lambda: replace_database(home.store, aside, by_successor=has_chain))
+            prefix = WITH_CHAIN if home.network.exists() else None
+            prefix = WITH_RECORDS if is_log_damaged else prefix
+            await trio.to_thread.run_sync(lambda: replace_database(home.store, prefix, by_successor=has_chain))
         if has_chain:
             await self._inspect(is_complete=True)  # lists the lost blocks
-        outcome = [f"the node rebuilds it from the redo log, and keeps the old file as {aside}"]
+        outcome = ["the node rebuilds it from the redo log"]
         if loses_chain:
             outcome.append("It fetches the chain again, for which another member must be online")
         if is_log_damaged:
             await self._rewrite_log()
             outcome.append("The redo log was damaged too, so records may be missing")
+            outcome.append(f"The old file stays as {WITH_RECORDS}*")
             outcome.append("If this node is a voter, `lucid-node status` shows what it needs to vote again")
         return ". ".join(outcome)
 
@@ -291,6 +336,12 @@ class SelfRepair:
             queue_alert(self._home, Alert("RepairStopped", message, Severity.CRITICAL))
             report_failure(self._home.path, _ACTIVITY, message)
         return is_new
+
+
+def _errors_in(error: BaseException) -> list[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for inner in error.exceptions for leaf in _errors_in(inner)]
+    return [error]
 
 
 def _size(folder: Path) -> int:

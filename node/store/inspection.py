@@ -32,6 +32,8 @@ class Inspection(NamedTuple):
     """None if the store cannot tell how long the redo log should be."""
     blocks: tuple[str, ...] = ()
     """The IDs of the damaged blocks, in hex."""
+    is_replayable: bool | None = None
+    """Whether all final blocks since the genesis are here and intact. None if the blocks were not inspected."""
 
 
 def table_rows(txn: "lmdb.Transaction[bytes]", table: str) -> Iterator[tuple[bytes, bytes]]:
@@ -92,6 +94,15 @@ def _damaged_blocks(txn: "lmdb.Transaction[bytes]", network: Network) -> Iterato
             yield name_in(key).hex()
 
 
+def _starts_at_genesis(txn: "lmdb.Transaction[bytes]") -> bool:
+    """Return whether there are final blocks, and none was pruned or skipped by a checkpoint."""
+    height = 0
+    for height, (key, name) in enumerate(table_rows(txn, "chain"), 1):
+        if int.from_bytes(name_in(key), "big") != height or txn.get(row_key("blocks", (name,))) is None:
+            return False
+    return height > 0
+
+
 def _inspect(store: Path, redo: Path, network: Network, *, is_complete: bool) -> Iterator[Inspection]:
     with lmdb.open(os.fsencode(store), readonly=True, create=False) as env, env.begin() as txn:
         if is_truncated(env, store):
@@ -108,7 +119,8 @@ def _inspect(store: Path, redo: Path, network: Network, *, is_complete: bool) ->
         elif position and not result.is_log_damaged and not _matches_log(txn, redo, position, prefix):
             yield result._replace(cause="a row differs from the redo log")
         elif is_complete and network:
-            yield result._replace(blocks=tuple(_damaged_blocks(txn, network)))
+            blocks = tuple(_damaged_blocks(txn, network))
+            yield result._replace(blocks=blocks, is_replayable=not blocks and _starts_at_genesis(txn))
 
 
 def main(store: str, redo: str, network: str, extent: str) -> None:

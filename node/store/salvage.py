@@ -8,13 +8,13 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
-from itertools import islice
+from itertools import count, islice
 from pathlib import Path
 from typing import Final
 
 import lmdb
 
-from node.store.compaction import LOCK, WORTH_BYTES, successor_of
+from node.store.compaction import LOCK, WORTH_BYTES, has_space, successor_of
 from node.store.counts import count_rows
 from node.store.inspection import is_chain_indexed, name_in, table_rows
 from node.store.integrity import DATA
@@ -23,16 +23,34 @@ from pipeline.durable import sync
 from pipeline.programs import enter
 
 LAST: Final = f"{DATA}.damaged-last"
-UNSALVAGED: Final = f"{DATA}.damaged-unsalvaged"
-"""The names under which a file is set aside. The second keeps the first that held more than its replacement."""
+"""The name of a damaged file from which nothing is needed any more."""
+WITH_CHAIN: Final = f"{DATA}.damaged-chain-"
+"""With a number, that of a file that may hold the only copy of blocks or account state."""
+WITH_RECORDS: Final = f"{DATA}.damaged-records-"
+"""With a number, that of a store that may hold records which the redo log has lost."""
 _TABLES: Final = ("branches", "chain", "credits", "handovers", "heights", "proof", "snapshot")
 _BATCH_ROWS: Final = 256
 
 
-def replace_database(folder: Path, aside: str, *, by_successor: bool = False) -> None:
-    """Set a closed database's file aside, in place of an earlier one of that name. Raises OSError."""
+def needed_files(folder: Path, prefixes: tuple[str, ...] = (WITH_CHAIN, WITH_RECORDS)) -> list[Path]:
+    """Return the damaged files that may hold the only copy of something."""
+    return sorted(file for prefix in prefixes for file in folder.glob(f"{prefix}*"))
+
+
+def release_chain_files(folder: Path) -> None:
+    """Delete the files whose chain data exists elsewhere. One stays as LAST if there is space. Raises OSError."""
+    for file in needed_files(folder, (WITH_CHAIN,)):
+        if has_space(folder, file.stat().st_size):
+            file.replace(folder / LAST)
+        else:
+            file.unlink()
+
+
+def replace_database(folder: Path, prefix: str | None, *, by_successor: bool = False) -> None:
+    """Set a closed database's file aside under an unused name with a prefix, or else as LAST. Raises OSError."""
+    names = (folder / f"{prefix}{number}" for number in count(1))
     if (folder / DATA).exists():
-        (folder / DATA).replace(folder / aside)
+        (folder / DATA).replace(next(name for name in names if not name.exists()) if prefix else folder / LAST)
     (folder / LOCK).unlink(missing_ok=True)  # readers of the old file must not share it with those of the new one
     if by_successor:
         (folder / "next" / DATA).rename(folder / DATA)

@@ -58,6 +58,16 @@ class SyncFeature:
             chain.replay_max = config.chain_replay_max
         context.sync_problem = self.syncer.problem
         context.checkpoint_accepted = self.syncer.accepted
+        participant = chain.participant
+        first_epoch = participant.slot_at(context.host.clock.now()) // participant.params.hour_slots
+
+        def has_chain() -> bool:
+            is_pruning = config.chain_blocks(chain.executor.spec.slot_s, is_met_first=is_bootstrap) > 0
+            is_current = participant.final.hour > first_epoch and self.syncer.problem() is None
+            has_start = is_pruning or participant.finalised.past.at(1) is not None
+            return self.history.restored.is_set() and is_current and has_start
+
+        context.has_chain = has_chain
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the tasks, which wait until they are needed."""

@@ -12,20 +12,23 @@ from consensus.history.ancestry import key_of
 from consensus.machine.signatory import IN_DOUBT, SILENCE
 from node.alerts import load_alerts
 from node.daemon import self_repair
-from node.daemon.self_repair import REBUILDS_MAX, SelfRepair
+from node.daemon.self_repair import NEEDED_FILES_MAX, REBUILDS_MAX, SelfRepair
 from node.exits import UnavailableError
 from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
-from node.store import Put, redofile
+from node.store import Delete, Put, inspection, redofile, salvage
 from node.store.damage_reports import DatabaseDamagedError, report_damage
+from node.store.inspection import Inspection
 from node.store.integrity import DATA
 from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
+from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files
 from pipeline.clock import wall_ms
 from tests.node.store.corruption import flip_bit, zero_pages
 from tests.system.homes import typed_here
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.component
 
@@ -124,6 +127,7 @@ async def test_vote_that_is_lost_from_both_copies_suspends_the_voter(home, loss)
         (home.store / DATA).unlink()
     rows = await run(home)
     assert (rows["replicas"], [*rows["journal"]]) == (REPLICAS, [SILENCE])
+    assert (home.store / f"{WITH_RECORDS}1").exists() == (loss != "store removed")
 
 
 @pytest.mark.parametrize("loss", ["removed", "emptied", "only its header", "magic", "ID"])
@@ -158,11 +162,103 @@ async def test_node_with_payments_stops_if_both_copies_are_damaged(home):
     assert not [*home.store.glob("*.damaged-*")]
 
 
-async def test_attempts_and_copies_are_bounded_and_the_disk_is_blamed(home, monkeypatch):
+def chain_damage(home, content=b"damaged"):
     async def damage(_store):
         home.chain.mkdir(exist_ok=True)
-        (home.chain / DATA).write_bytes(b"damaged")
+        (home.chain / DATA).write_bytes(content)
         raise report_damage(home.chain, "a test")
+
+    return damage
+
+
+def inspect_with(monkeypatch, findings):
+    """Replace the inspection's process by a function."""
+
+    async def inspect(self, *, is_complete):
+        self._inspection = findings()
+
+    monkeypatch.setattr(SelfRepair, "_inspect", inspect)
+
+
+@pytest.mark.parametrize("blocks", ["whole", "none", "pruned", "gap", "checkpoint", "damaged", "being fetched"])
+async def test_lack_of_space_deletes_the_chain_database_only_if_the_store_can_rebuild_it(home, monkeypatch, blocks):
+    heights = {"none": [], "pruned": [2, 3], "gap": [1, 3]}.get(blocks, [1, 2, 3])
+    async with open_store(home) as store:
+        await store.commit([Delete("chain", (key_of(1),))])
+        for key in map(key_of, heights):
+            body = [] if blocks == "checkpoint" else [Put("blocks", (key,), b"block")]
+            await store.commit([Put("chain", (key,), key), Put("heights", (key,), key), *body])
+    if blocks == "being fetched":
+        (home.store / f"{WITH_CHAIN}1").touch()
+    if blocks != "damaged":
+        monkeypatch.setattr(inspection, "_damaged_blocks", lambda *_: ())
+    *_, findings = inspection._inspect(home.store, home.redo, bytes(32), is_complete=True)
+    inspect_with(monkeypatch, lambda: findings)
+    for module in (self_repair, salvage):
+        monkeypatch.setattr(module, "has_space", lambda *_: False)
+    await run(home, chain_damage(home))
+    assert [file.read_bytes() for file in home.chain.iterdir()] == ([] if blocks == "whole" else [b"damaged"])
+    assert ("free some space" in load_alerts(home)[0].alert.says) == (blocks != "whole")
+
+
+async def test_node_waits_instead_of_overwriting_a_file_that_may_be_the_only_copy(home, monkeypatch):
+    inspect_with(monkeypatch, Inspection)
+    monkeypatch.setattr(self_repair, "REBUILDS_MAX", 100)
+    contents = [bytes([number]) for number in range(NEEDED_FILES_MAX + 1)]
+
+    async def pause(is_over):
+        assert not is_over()
+        assert f"move {WITH_CHAIN}1" in load_failures(home.path)["repair"]
+        needed_files(home.chain)[0].unlink()
+        assert is_over()
+
+    for content in contents:
+        await run(home, chain_damage(home, content), pause)
+    assert sorted(file.read_bytes() for file in home.chain.iterdir()) == contents[1:]
+    assert alerts(home).count("RepairStopped") == 1
+
+
+@pytest.mark.parametrize(
+    ("has_chain", "findings", "remaining"),
+    [
+        (True, Inspection(is_replayable=False), LAST),
+        (False, Inspection(is_replayable=True), f"{WITH_CHAIN}1"),
+        (True, Inspection(blocks=(BLOCK.hex(),), is_replayable=False), f"{WITH_CHAIN}1"),
+        (True, Inspection(), f"{WITH_CHAIN}1"),
+    ],
+)
+async def test_old_chain_is_given_up_only_once_the_new_one_is_whole(home, monkeypatch, has_chain, findings, remaining):
+    inspections = []
+    inspect_with(monkeypatch, lambda: inspections.append(findings) or findings)
+    for name in ("INSPECTION_INTERVAL_S", "_IDLE_FACTOR", "_SUSPECT_FACTOR"):
+        monkeypatch.setattr(self_repair, name, 0)
+    for prefix in (WITH_CHAIN, WITH_RECORDS):
+        (home.store / f"{prefix}1").touch()
+    log = EventLog(out=io.StringIO())
+    repair = SelfRepair(home, log, TaskSupervisor(log, home.path), None, lambda: False)
+    repair.has_chain = lambda: has_chain
+    await repair.run(lambda: awaited("third inspection", lambda: inspections[2:]))
+    assert {file.name for file in home.store.glob("*.damaged-*")} == {remaining, f"{WITH_RECORDS}1"}
+
+
+async def test_simultaneous_errors_are_all_raised_and_logged(home, monkeypatch):
+    async def watch(_self):
+        raise OSError("first error")
+
+    async def work():
+        raise ValueError("second error")
+
+    inspect_with(monkeypatch, Inspection)
+    monkeypatch.setattr(SelfRepair, "_watch", watch)
+    log = EventLog(out=(output := io.StringIO()))
+    with pytest.raises(ExceptionGroup) as raised:
+        await SelfRepair(home, log, TaskSupervisor(log, home.path), None, lambda: False).run(work)
+    assert {type(error) for error in raised.value.exceptions} == {OSError, ValueError}
+    assert all(str(error) in output.getvalue() for error in raised.value.exceptions)
+
+
+async def test_attempts_are_bounded_and_the_disk_is_blamed(home, monkeypatch):
+    damage = chain_damage(home)
 
     async def pause(is_over):
         assert not is_over()
@@ -173,6 +269,7 @@ async def test_attempts_and_copies_are_bounded_and_the_disk_is_blamed(home, monk
     for _ in range(REBUILDS_MAX):
         assert describe_failing_disk(home.path, wall_ms()) is None
         await run(home, damage)
+        salvage.release_chain_files(home.chain)
     assert "probably failing" in describe_failing_disk(home.path, wall_ms())
     await run(home, damage, pause)
     assert alerts(home) == [*["DataRepaired"] * REBUILDS_MAX, "RepairStopped", "DataRepaired"]
