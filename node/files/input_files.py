@@ -32,7 +32,9 @@ def read_input(name: str | Path, most: int, what: str, *, may_be_empty: bool = F
     """
     with open_input(name, what) as file:
         size = os.fstat(file.fileno()).st_size
-        data = b"" if size > most else file.read(most + 1)  # a pipe reports no size
+        data = b"" if size > most else file.read(size + 1)  # `read` allocates all that it is asked for
+        if len(data) > size:  # a pipe reports no size
+            data += file.read(most - size)
     if max(size, len(data)) > most:
         raise UsageError(f"{name} is not a valid {what}: it is larger than {most} bytes")
     if not data and not may_be_empty:

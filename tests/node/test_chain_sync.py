@@ -1,6 +1,7 @@
 """The parts of joining from a checkpoint: the invitation's block, the transfer, old blocks and the report."""
 
 import math
+import sys
 from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
@@ -13,14 +14,17 @@ from consensus.blocks.actions import BeginsLater, NewBlock
 from consensus.history.trusted_block import TrustedBlock
 from consensus.params import MAINNET
 from consensus.records import pack, unpack
-from node.exits import UsageError
+from node.exits import CheckFailedError, UsageError
+from node.files.input_files import read_input
 from node.home.data_directory import Home
+from node.joining.checkpoint import read_checkpoint
 from node.joining.link import JoinLink, is_wrapped_link, read_link
 from node.joining.sync.download import download, download_path
-from node.joining.sync.install import FILE_BYTES_MAX
-from node.joining.sync.protocol import PIECE_BYTES, CheckpointOffer, SyncRequest, Wanted
-from node.joining.sync.server import RATE_BYTES_PER_S, SyncServer
+from node.joining.sync.install import FILE_BYTES_MAX, MEMORY_PER_BYTE, WorkerOutcome
+from node.joining.sync.protocol import PIECE_BYTES, CheckpointOffer, SyncRequest, Wanted, ask_peer
+from node.joining.sync.server import RATE_BYTES_PER_S, TRANSFERS_MAX, SyncServer
 from node.joining.sync.syncer import STUCK_S, ChainSyncer
+from node.joining.sync.trusted_block import write_trusted_block
 from node.net import loopback
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.network_file import Carrier
@@ -127,10 +131,20 @@ async def test_node_replays_from_released_peers_and_tells_progress_from_being_st
     assert "pruned the blocks that it needs, and no connected peer serves" in syncer.problem()["message"]
 
 
-async def test_oversized_checkpoint_is_not_downloaded(tmp_path, autojump_clock, nursery):
+@pytest.mark.parametrize(
+    ("size", "words"),
+    [
+        (FILE_BYTES_MAX + 1, "exceeds 2.1 GB"),
+        (PIECE_BYTES + 1, "over half of its memory"),
+        (PIECE_BYTES, "stopped sending"),
+    ],
+)
+async def test_oversized_checkpoint_is_not_downloaded(tmp_path, autojump_clock, monkeypatch, nursery, size, words):
+    monkeypatch.setattr("node.joining.sync.syncer.worker_memory", lambda: MEMORY_PER_BYTE * PIECE_BYTES)
+    monkeypatch.setattr("node.joining.sync.syncer.download", AsyncMock(return_value=False))
     responses = {
         Wanted.POSITION: TrustedBlock(330, 9_900, PEER, PEER),
-        Wanted.OFFER: CheckpointOffer(324, 9_720, FILE_BYTES_MAX + 1, PEER),
+        Wanted.OFFER: CheckpointOffer(324, 9_720, size, PEER),
     }
 
     async def serve(stream):
@@ -140,4 +154,72 @@ async def test_oversized_checkpoint_is_not_downloaded(tmp_path, autojump_clock, 
     nursery.start_soon(syncer.run)
     with trio.fail_after(61):
         await chain.wait_for_turn(1)
-    assert "exceeds 2.1 GB" in syncer.problem()["message"]
+    assert words in syncer.problem()["message"]
+
+
+def test_oversized_checkpoint_file_is_not_read(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.joining.checkpoint.law_of", Mock())
+    with (tmp_path / "file").open("wb") as file:
+        file.truncate(FILE_BYTES_MAX + 1)
+    with pytest.raises(CheckFailedError, match=f"larger than {FILE_BYTES_MAX} bytes"):
+        read_checkpoint(Mock(), tmp_path / "file")
+
+
+def test_reading_a_small_file_does_not_allocate_its_limit(tmp_path):
+    (tmp_path / "file").write_bytes(b"small")
+    assert read_input(tmp_path / "file", 1 << 60, "checkpoint") == b"small"
+
+
+async def test_worker_stays_within_its_memory_and_does_not_blame_the_file(tmp_path):
+    script = """
+from node.joining.sync import worker
+worker.worker_memory = lambda: 1 << 29
+worker._unpack = lambda *_: bytes(1 << 29)[:1]
+raise SystemExit(worker.main("unpack", "home", "file"))
+"""
+    done = await trio.run_process([sys.executable, "-c", script], cwd=tmp_path, capture_stdout=True, check=False)
+    assert (done.returncode, done.stdout) == (WorkerOutcome.FAILED, b"this machine has too little memory for it")
+
+
+async def test_further_transfers_wait_for_a_free_place_but_positions_do_not(tmp_path, autojump_clock, nursery):
+    server = SyncServer(Home(tmp_path), Mock(), Mock(**{"participant.params": MAINNET}), lambda: False, Mock())
+    server.position = lambda: INVITATION.final
+    readers = []
+
+    async def stall(_data):
+        readers.append(trio.Event())
+        await readers[-1].wait()
+
+    for _ in range(TRANSFERS_MAX + 1):
+        read = AsyncMock(side_effect=[pack(SyncRequest(Wanted.PIECE)), b""])
+        nursery.start_soon(server.serve, SimpleNamespace(read=read, write=stall))
+    await trio.sleep(10)
+    assert await ask_peer(swarm_of(server.serve), PEER, SyncRequest(Wanted.POSITION), TrustedBlock) == INVITATION.final
+    assert len(readers) == TRANSFERS_MAX
+    readers[0].set()
+    await trio.sleep(10)
+    assert len(readers) == TRANSFERS_MAX + 1
+
+
+async def test_fork_before_the_invitations_block_is_named_and_skipped(tmp_path, autojump_clock, monkeypatch, nursery):
+    rival, invited = b"\2" * 32, TrustedBlock(100, 3_000, PEER[:18])
+    offer = CheckpointOffer(96, 2_880, 1, PEER)
+
+    async def ask(_swarm, peer, request, _kind):
+        return {Wanted.POSITION: replace(invited, block=peer), Wanted.OFFER: offer}.get(request.wanted)
+
+    monkeypatch.setattr("node.joining.sync.syncer.ask_peer", ask)
+    write_trusted_block(Home(tmp_path), bytes(32), invited)
+    syncer, chain, _ = newcomer(tmp_path, None)
+    chain.participant.finalised.past.height = offer.height
+    syncer._position = lambda: TrustedBlock(96, 2_880, bytes(32), PEER)
+    syncer._peers = lambda: [PEER, rival]
+    syncer._fetch = AsyncMock(return_value=WorkerOutcome.DONE)
+    nursery.start_soon(syncer.run)
+    with pytest.raises(trio.TooSlowError), trio.fail_after(10):
+        await chain.wait_for_turn(2_881)
+    assert "a replay could follow the chain of 02020202" in syncer.problem()["message"]
+    assert "wait for their next one" in syncer.problem()["message"]
+    offer = CheckpointOffer(100, 3_000, 1, PEER)
+    await trio.sleep(60)
+    assert syncer._fetch.call_args.args[:2] == (PEER, offer)

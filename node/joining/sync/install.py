@@ -18,6 +18,8 @@ from pipeline.child import child
 from pipeline.programs import python_command
 
 FILE_BYTES_MAX: Final = 2 << 30
+MEMORY_PER_BYTE: Final = 8
+"""The memory that the worker needs for each byte of a checkpoint file."""
 INSTALLATION: Final = "checkpoint"
 """The activity under which a failed installation is reported."""
 
@@ -31,6 +33,11 @@ class WorkerOutcome(IntEnum):
     INVALID = 11
     CONFLICT = 12
     UNLINKED = 13
+
+
+def worker_memory() -> int:
+    """Return the bytes that the worker may allocate: half of this machine's memory."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
 
 
 async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> tuple[WorkerOutcome, bytes]:

@@ -28,7 +28,7 @@ from node.exits import reason
 from node.files.failures import clear_failure, load_failures, reporting_failure
 from node.home.data_directory import Home
 from node.joining.sync.download import discard_download, download, download_path, verify_download
-from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, WorkerOutcome
+from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, MEMORY_PER_BYTE, WorkerOutcome, worker_memory
 from node.joining.sync.progress import SyncProgress, describe_progress
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage, SyncRequest, Wanted, ask_peer
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
@@ -227,31 +227,33 @@ class ChainSyncer:
         if self._has_conflict:
             self._report_conflict(next(iter(dissenters)), trusted and references[0])
         else:
-            is_contested = references != [own] and await self._may_extend(own, dissenters)
-            await self._seek(agreeing, references, is_contested=is_contested)
+            rival = None if references == [own] else await self._find_rival(own, dissenters)
+            await self._seek(agreeing, references, rival)
 
-    async def _may_extend(self, own: TrustedBlock, positions: Mapping[NodeId, TrustedBlock]) -> bool:
-        """Return whether the blocks of one of these peers could attach to this node's own final block."""
+    async def _find_rival(self, own: TrustedBlock, positions: Mapping[NodeId, TrustedBlock]) -> NodeId | None:
+        """Return one of these peers whose blocks could attach to this node's own final block."""
         for peer, position in positions.items():
             if not own.height or not await self._dissents(peer, position, [own]):
-                return True
-        return False
+                return peer
+        return None
 
     async def _seek(
-        self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], *, is_contested: bool
+        self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], rival: NodeId | None
     ) -> None:
-        """Fetch a checkpoint from one of these peers, or else let the replay go on."""
+        """Fetch a checkpoint from one of these peers, or else let the replay go on, unless it could follow `rival`."""
         lowest = self._lowest_useful_height()
+        if rival is not None:  # any checkpoint from the trusted block on is past the fork
+            lowest = min(lowest, references[0].height)
         sources = [peer for peer, at in agreeing.items() if at.height >= lowest and self.uses_checkpoints]
         outcomes = await self._try_sources(sources, [*agreeing], lowest, references)
         if WorkerOutcome.DONE in outcomes:
             return
-        self._may_replay = not is_contested and WorkerOutcome.CONFLICT not in outcomes
+        self._may_replay = rival is None and WorkerOutcome.CONFLICT not in outcomes
         self._is_far_behind = (
             not self._may_replay or self._slot - self._participant.head().slot > self._chain.replay_max
         )
         if not outcomes:
-            self._report_waiting(has_sources=bool(sources))
+            self._report_waiting(rival, has_sources=bool(sources))
 
     async def _positions(self) -> Mapping[NodeId, TrustedBlock]:
         """Return the last final blocks of some peers that have one."""
@@ -301,6 +303,9 @@ class ChainSyncer:
             outcome = WorkerOutcome.INVALID
             if offer.size > FILE_BYTES_MAX:
                 self._stop(f"the checkpoint of {peer.hex()[:8]} exceeds {size(FILE_BYTES_MAX)}", "update it")
+            elif (needed := MEMORY_PER_BYTE * offer.size) > worker_memory():
+                cause = f"verifying the checkpoint of {peer.hex()[:8]} needs {size(needed)}, over half of its memory"
+                self._stop(cause, f"add memory, or add swap space and then {_LOAD}")
             elif self._invalid.get(peer) != offer.digest:
                 outcome = await self._fetch(peer, offer, peers, references)
             outcomes.add(outcome)
@@ -376,13 +381,13 @@ class ChainSyncer:
         else:
             self._stop(f"its peers' chain lacks block {trusted.block.hex()}, which its invitation names", _INVITE)
 
-    def _report_waiting(self, *, has_sources: bool) -> None:
+    def _report_waiting(self, rival: NodeId | None, *, has_sources: bool) -> None:
         if self._chain.lacks_state and not self._chain.can_rebuild:
             cause = "it has lost its account state"
         elif self._is_cut_off:
             cause = "its peers have pruned the blocks that it needs"
-        elif not self._may_replay:
-            cause = "some of its peers have a conflicting chain"
+        elif rival is not None:
+            cause = f"a replay could follow the chain of {rival.hex()[:8]}, which lacks the block that this node trusts"
         else:
             self._problem = None
             return

@@ -5,6 +5,7 @@ is 0, and otherwise the reason.
 """
 
 import os
+import resource
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,7 +27,7 @@ from node.joining.checkpoint import (
     require_network,
     save_checkpoint,
 )
-from node.joining.sync.install import WorkerOutcome
+from node.joining.sync.install import WorkerOutcome, worker_memory
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage
 from pipeline.programs import enter
 
@@ -71,15 +72,26 @@ def _unpack(home: Home, file: Path) -> bytes:
     return encode([offered.state.height, [[row.table, row.key[0], row.value] for row in offered.rows]])
 
 
+def _limit_memory() -> None:
+    """Make an allocation fail before the kernel would end the daemon or a recording for lack of memory."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    if soft == resource.RLIM_INFINITY or soft > worker_memory():
+        resource.setrlimit(resource.RLIMIT_DATA, (worker_memory(), hard))
+
+
 def main(verb: str, root: str, file: str, *arguments: str) -> int:
     """Carry out one verb."""
     home = Home(Path(root))
+    _limit_memory()
     try:
         if verb == "save":
             os.nice(5)
             result = _save(home, Path(file))
         else:
             result = _verify(home, Path(file), *arguments) if verb == "verify" else _unpack(home, Path(file))
+    except MemoryError:
+        sys.stdout.write("this machine has too little memory for it")
+        return WorkerOutcome.FAILED
     except (LucidError, OSError) as error:
         sys.stdout.write(reason(error) if isinstance(error, OSError) else str(error))
         if isinstance(error, UnlinkedHistoryError):
