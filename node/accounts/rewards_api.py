@@ -30,7 +30,7 @@ KEPT_MAX: Final = 2_000
 """The maximum number of rewards from pruned blocks in one response."""
 EARNED: Final = "earned"
 """The table of pruned rewards: (reward, block) → KeptReward; (day, milliseconds) → the first block of that day;
-(begins) → the first block covered.
+(begins) and (ends) → the first block of the newest range without a gap, and the block after it.
 """
 DAY_MS: Final = 86_400_000
 PPM: Final = 1_000_000
@@ -73,7 +73,7 @@ class RewardsApi:
             raise UsageError("the argument first must be a block number")
         begins = await self._bisect(height, self._has_block)
         known_from = self._known_from(begins)
-        if first < begins != known_from:
+        if first < begins and self._archived("begins") is not None:
             kept = [row async for row in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
             kept = [(key, row) for key, row in kept if int(key[1]) < begins]  # others have been fetched again
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
@@ -100,15 +100,18 @@ class RewardsApi:
         return [] if first > last else [*map(_reward_from_event, await self._rpc("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
-        """Return the first block from which all rewards are known: the start of the archive, or else `begins`."""
-        row = self._store.peek(EARNED, ("begins",))
-        return begins if row is None else min(begins, int.from_bytes(row, "big"))
+        """Return the first block from which all rewards are known: the archive's start if that reaches `begins`."""
+        start, end = self._archived("begins"), self._archived("ends")
+        has_gap = end is not None and end < begins  # releases up to 0.4.0 stored no end
+        return begins if start is None or has_gap else min(begins, start)
+
+    def _archived(self, bound: str) -> int | None:
+        row = self._store.peek(EARNED, (bound,))
+        return None if row is None else int.from_bytes(row, "big")
 
     async def archive(self, first: int, end: int) -> None:
         """Save the rewards of blocks that are about to be pruned, and the first block of each day."""
         first = max(first, await self._bisect(end, self._has_block))  # a checkpoint may have left a gap
-        if self._store.peek(EARNED, ("begins",)) is None:
-            await self._store.commit([Put(EARNED, ("begins",), (0 if first <= 1 else first).to_bytes(8, "big"))])
         for at in range(first, end, PAGE_BLOCKS):
             last = min(at + PAGE_BLOCKS, end) - 1
             rewards = await self._read_rewards(at, last)
@@ -118,6 +121,12 @@ class RewardsApi:
                 block = await self._first_block_since(day, last + 1)
                 rows.append(Put(EARNED, ("day", day), block.to_bytes(8, "big")))
             await self._store.commit(rows)
+        if first < end and end >= (self._archived("begins") or 0):
+            bounds = {
+                "begins": self._known_from(first) if first > 1 else 0,
+                "ends": max(end, self._archived("ends") or 0),
+            }
+            await self._store.commit([Put(EARNED, (bound,), at.to_bytes(8, "big")) for bound, at in bounds.items()])
 
     async def _holdings(self, request: Request[calls.HoldingsArguments]) -> calls.HoldingList:
         """Return the accounts' balance at each given time, and their share of a payout to all token holders."""

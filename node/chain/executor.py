@@ -192,6 +192,11 @@ class Executor(WorkerClient):
         rows = await self.ask("places", list(transactions))
         return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in rows]
 
+    async def oldest_block(self) -> int:
+        """Return the number from which every block is stored: 0, unless pruning or a checkpoint left some out."""
+        *_, first = await self.ask("between", 0, 0)
+        return int(first) if first > 1 else 0
+
     async def list_anchored(self, first: int, last: int) -> list[AnchoredSession]:
         """Return the sessions opened in canonical blocks `first` to `last`."""
         return [

@@ -203,7 +203,8 @@ class StatusApi:
         epoch_s = daemon.calendar.epoch_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
-        listed = await daemon.chain.executor.list_anchored(first, height)
+        oldest = await daemon.chain.executor.oldest_block()
+        listed = await daemon.chain.executor.list_anchored(max(first, oldest), height)
         rows = list[ChainSession]()
         for anchored in listed:
             storage = session_storage(daemon.chain.participant, anchored.session)
@@ -211,7 +212,10 @@ class StatusApi:
         nodes = account_nodes(daemon.chain.participant)
         for row in rows:
             row["node"] = nodes.get(row["owner"])
-        return {"sessions": rows, "height": height}
+        result: ChainSessionList = {"sessions": rows, "height": height}
+        if oldest > first:
+            result["begins_block"] = oldest
+        return result
 
 
 def _traffic(daemon: DaemonView) -> calls.TrafficStatus:

@@ -145,6 +145,7 @@ class ChainSessionList(TypedDict):
 
     sessions: list[ChainSession]
     height: Annotated[int, "The height of the head block."]
+    begins_block: NotRequired[Annotated[int, "If this node lacks blocks that the list should cover: its oldest one."]]
 
 
 CHAIN_SESSIONS: Final = DaemonCall(

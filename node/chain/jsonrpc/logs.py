@@ -24,6 +24,16 @@ ALTERNATIVES_MAX: Final = 1_000
 INVALID = -32602
 REFUSED = -32000
 TOO_MUCH = -32005
+PRUNED = 4444
+NO_HISTORY: Final = (
+    "pruned history unavailable: start at the oldest block that eth_capabilities reports, "
+    'or use a node with `keep = ""` under [chain]'
+)
+
+
+def has_body(evm: Evm, name: Digest | None) -> bool:
+    """Return whether a block's transactions and receipts are stored. A checkpoint brings only its block's header."""
+    return name is not None and (name == evm.genesis or evm.payload(name) is not None)
 
 
 class EthLogFilter(NamedTuple):
@@ -95,6 +105,8 @@ class ChainLogs:
         name = as_hash(criteria["blockHash"])
         if name not in self._evm:
             raise RpcError(REFUSED, "unknown block")
+        if not has_body(self._evm, name):
+            raise RpcError(PRUNED, NO_HISTORY)
         return self._find_logs([name], wanted)
 
     def _range(self, criteria: Mapping[str, object]) -> Sequence[Digest]:
@@ -113,6 +125,9 @@ class ChainLogs:
     def _numbered(self, first: int, last: int) -> list[Digest]:
         if last - first >= BLOCKS_MAX:
             raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: request at most {BLOCKS_MAX} at a time")
+        oldest = max(1, first)  # the genesis is always stored, and no block is missing above a stored one
+        if oldest <= last and not has_body(self._evm, self._evm.canonical_hash(oldest)):
+            raise RpcError(PRUNED, NO_HISTORY)
         return [name for number in range(first, last + 1) if (name := self._evm.canonical_hash(number)) is not None]
 
     def _find_logs(self, names: Sequence[Digest], wanted: EthLogFilter, *, removed: bool = False) -> list[Any]:

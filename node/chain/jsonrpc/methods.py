@@ -24,7 +24,7 @@ from node.chain.execution.index import ACCOUNTS, TransactionLocation
 from node.chain.execution.receipts import encode_receipts
 from node.chain.jsonrpc import proofs
 from node.chain.jsonrpc.calls import SimulatedCall, Simulation, header_of, read_call
-from node.chain.jsonrpc.logs import ChainLogs, read_filter
+from node.chain.jsonrpc.logs import NO_HISTORY, PRUNED, ChainLogs, has_body, read_filter
 from node.chain.jsonrpc.traces import StepTracer, TraceOptions, frame_of, read_tracer
 from node.chain.jsonrpc.views import (
     RpcError,
@@ -122,7 +122,7 @@ class EthereumMethods:
                 self._require_block(data(as_hash(name))), tracer_options
             ),
             "debug_getRawHeader": lambda at: data(rlp.encode(self._header(at))),
-            "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._evm.block(self._require_block(at)))),
+            "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._body(self._require_block(at)))),
             "debug_getRawReceipts": self._raw_receipts,
             "debug_getRawTransaction": self._raw_transaction,
         }
@@ -176,10 +176,10 @@ class EthereumMethods:
         """Return the oldest available block per kind of data. There is none before a node's starting checkpoint."""
         head = self._evm.head
         last = int(self._evm.header(head).block_number)
-        first = (
-            bisect_left(range(last), True, lo=1, key=lambda at: self._evm.canonical_hash(at) is not None) if last else 0
+        first = bisect_left(
+            range(last + 1), True, lo=1, key=lambda at: has_body(self._evm, self._evm.canonical_hash(at))
         )
-        oldest = 0 if self._evm.canonical_hash(1) is not None else first
+        oldest = 0 if first == 1 else first
         accounts = max(oldest, int.from_bytes(self._evm.node(ACCOUNTS) or b"", "big"))
         began = dict.fromkeys(("tx", "logs", "receipts", "blocks"), oldest) | dict.fromkeys(
             ("state", "stateproofs"), accounts
@@ -228,15 +228,20 @@ class EthereumMethods:
         return self._evm.at(self._require_block(at))
 
     def _block(self, name: Digest | None, *, whole: bool) -> Any:
-        if name is None:
+        if name is None or not has_body(self._evm, name):
             return None
         return block_of(name, self._evm.header(name), self._evm.block(name), whole=bool(whole))
 
     def _count(self, name: Digest | None) -> str | None:
         return None if name is None else quantity(len(self._transactions_in(name)))
 
+    def _body(self, name: Digest) -> Any:
+        if not has_body(self._evm, name):
+            raise RpcError(PRUNED, NO_HISTORY)
+        return self._evm.block(name)
+
     def _transactions_in(self, name: Digest) -> Sequence[Any]:
-        block = self._evm.block(name)
+        block = self._body(name)
         return () if block is None else block.transactions
 
     def _since(self, before: Any, wanted: Any = None) -> Any:

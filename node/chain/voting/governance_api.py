@@ -96,7 +96,7 @@ class GovernanceApi:
         listed = await self._proposals(height, sum(periods))
         counts = await tallies(executor, head, listed, account)
         eligible, may_vote = await voters(executor, head, height, account)
-        return {
+        overview: governance_calls.GovernanceOverview = {
             "block": height,
             "account": account.hex(),
             "eligible": eligible,
@@ -113,6 +113,9 @@ class GovernanceApi:
                 for proposal, count in zip(listed, counts, strict=True)
             ],
         }
+        if (oldest := await executor.oldest_block()) > max(0, height - sum(periods)):
+            overview["begins_block"] = oldest
+        return overview
 
     async def _parameters(self) -> list[governance_calls.GovernedParameter]:
         executor, participant = self._chain.executor, self._chain.participant
@@ -238,7 +241,8 @@ class GovernanceApi:
     async def _proposals(self, height: int, blocks: int) -> list[Proposal]:
         if self._old_blocks is not None:
             await self._old_blocks.fetch(height=height - blocks)
-        return await proposals(self._chain, height, blocks)
+        oldest = await self._chain.executor.oldest_block()
+        return await proposals(self._chain, height, min(blocks, height - oldest)) if oldest <= height else []
 
     async def _find_proposal(self, request: Request[governance_calls.GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""

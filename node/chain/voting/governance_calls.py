@@ -61,6 +61,7 @@ class GovernanceOverview(TypedDict):
     parameters: list[GovernedParameter]
     signers: Annotated[list[Hex], "The elected payout signers."]
     proposals: list[ProposalRow]
+    begins_block: NotRequired[Annotated[int, "If this node lacks blocks that the list should cover: its oldest one."]]
 
 
 GOVERNANCE: Final = DaemonCall(

@@ -105,7 +105,9 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"  {_format_storage(row['storage'])}")
     if not all(row.get("node") for row in rows):
         console.say("An owner that starts with 0x is an account whose node is not known.")
-    if not rows:
+    if begins := answer.get("begins_block"):
+        console.say(f"This node's chain starts at block {begins}: sessions that were opened earlier are not listed.")
+    elif not rows:
         console.say(f"No session was opened on the chain in the last {args.hours} epochs (hours on mainnet).")
     console.result(answer)
     return DONE

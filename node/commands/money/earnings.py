@@ -78,7 +78,7 @@ def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:
     )
     yield "The last column is this node's share of a payout to all LUCID holders."
     if begins:
-        yield f"This node's chain starts at block {begins}: earlier earnings are not in the table."
+        yield f"This node's chain starts at block {begins}: earlier earnings may be missing from the table."
 
 
 def _format_payouts(payouts: Sequence[PayoutRow], unknown: str | None) -> Iterator[str]:

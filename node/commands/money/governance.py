@@ -139,7 +139,9 @@ def _format_overview(overview: GovernanceOverview) -> Iterator[str]:
     yield ""
     for proposal in overview["proposals"]:
         yield from _proposal(proposal, {row["name"]: row["in_force"] for row in overview["parameters"]})
-    if not overview["proposals"]:
+    if begins := overview.get("begins_block"):
+        yield f"This node's chain starts at block {begins}: earlier proposals are not listed."
+    elif not overview["proposals"]:
         yield "There are no proposals."
     yield ""
     yield from _format_parameters(overview["parameters"])

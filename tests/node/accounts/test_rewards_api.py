@@ -86,3 +86,24 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
     for wrong, message in ((-1, "block number"), ("0", "first must be an integer"), (None, "first must be an integer")):
         with pytest.raises(UsageError, match=message):
             ask(tmp_path, "rewards", {"first": wrong})
+
+
+async def test_gap_after_the_archive_is_reported_until_its_blocks_are_fetched(tmp_path):
+    hall, control = Hall(), ControlServer(tmp_path)
+    for slot in range(1, 7):
+        hall.earn(slot, ME, slot)
+    rewards = RewardsApi(hall, [ME], lambda: 0, MemoryStore())
+    rewards.register(control)
+
+    async def first_page():
+        page = await checked_call(control, "rewards", {})
+        return page["begins"], [reward["block"] for reward in page["rewards"]]
+
+    await rewards.archive(0, 4)
+    gap = {key: hall.evm.node(key) for key in map(number_key, range(1, 6))}
+    hall.evm._rows.commit(dict.fromkeys(gap).items())
+    assert await first_page() == (6, [3])
+    await rewards.archive(0, 7)
+    assert await first_page() == (6, [3])
+    hall.evm._rows.commit(gap.items())
+    assert (await first_page())[0] == 0

@@ -13,6 +13,8 @@ from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
+from node.chain.jsonrpc.methods import EthereumMethods
+from node.chain.jsonrpc.views import RpcError
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
@@ -106,3 +108,26 @@ def test_header_with_wrong_hash_is_rejected(snapshot: tuple[MemoryRows, Evm, Dig
     _, evm, name, accounts = snapshot
     with pytest.raises(MalformedError, match="does not match its hash"):
         adopt(MemoryRows(), header_of(evm, evm.genesis), name, accounts)
+
+
+def test_json_rpc_gives_no_partial_answer_about_blocks_up_to_the_snapshot(snapshot):
+    _, evm, name, accounts = snapshot
+    rows = MemoryRows()
+    adopt(rows, header_of(evm, name), name, accounts)
+    other = Evm(rows, SPEC)
+    other.follow(append_block(other, name, 5, calls=1))
+    answer = EthereumMethods(other, SPEC.chain_id, "").answer
+    for method, parameter in [
+        ("eth_getLogs", {"fromBlock": "earliest"}),
+        ("eth_getLogs", {"fromBlock": "0x4"}),
+        ("eth_getLogs", {"blockHash": "0x" + name.hex()}),
+        ("lucid_since", "0x" + other.genesis.hex()),
+        ("eth_getBlockReceipts", "0x4"),
+        ("eth_getBlockTransactionCountByNumber", "0x4"),
+        ("debug_getRawBlock", "0x4"),
+    ]:
+        with pytest.raises(RpcError, match="pruned history unavailable"):
+            answer(method, [parameter])
+    assert answer("eth_getBlockByNumber", ["0x4"]) is None
+    assert answer("eth_capabilities", [])["logs"]["oldestBlock"] == "0x5"
+    assert len(answer("eth_getLogs", [{"fromBlock": "0x5"}])) == len(SECRETS)

@@ -34,6 +34,7 @@ from node.chain.contract_calls import Order, VoterEntry, calldata, enrol_voters,
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
 from node.chain.execution.genesis import ADDRESSES, ContractSet
+from node.chain.execution.index import number_key
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.chain.outbox import Outbox
@@ -387,3 +388,13 @@ async def test_propose_reads_the_parameters_once_and_prints_the_cost(monkeypatch
     assert re.match(
         rf"Submitting proposal {result['proposal'][:8]} costs at most [\d.e-]+ coins, paid by", out.getvalue()
     )
+
+
+async def test_node_without_older_blocks_says_so_and_still_votes() -> None:
+    hall = Hall(ME, address_of(OTHER))
+    voter = Voter(hall)
+    proposal = (await voter.does(do="propose", parameter="cooldownSlots", value=24))["proposal"]
+    hall.evm._rows.commit([(number_key(1), None)])
+    await voter.does(do="vote", proposal=proposal, support="for")
+    lines = [*_format_overview(await voter.listed())]
+    assert "This node's chain starts at block 2: earlier proposals are not listed." in lines
