@@ -32,6 +32,8 @@ class WaitReason(Enum):
     """Too few of the other voters have signed on its branch since the restore."""
     CLOCK = "clock"
     """No majority has confirmed its clock, so it cannot tell which signatures are later than the restore."""
+    LOST_SOURCE = "lost_source"
+    """It has lost the blocks that justify the source of its last vote, so any vote on its branch would surround it."""
 
 
 class RestoreWait(NamedTuple):

@@ -22,7 +22,7 @@ from consensus.blocks.finality import SignedVote, Vote, vote_slot
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, fallback_proposers, must_publish
 from consensus.ids import Address, Digest, Millis, NodeId
-from consensus.machine.pools import RecordPools
+from consensus.machine.pools import VOTES_KEPT, RecordPools
 from consensus.machine.restore_wait import RestoreWait, WaitReason, joining_voters, missing_confirmations
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
@@ -133,7 +133,9 @@ class Signatory:
         return self.own.has_signed and (self._suspension() is not None or all(journal == FRESH for journal in journals))
 
     def restore_wait(self, state: State) -> RestoreWait | None:
-        """Return why this node, if restored, does not vote on a branch even after its suspension, or None."""
+        """Return why this node, if restored or repaired, does not vote on a branch after any suspension, or None."""
+        if any(journal.source_hour > state.justified.hour for journal in self._journals.values()):
+            return RestoreWait(WaitReason.LOST_SOURCE if state.height else WaitReason.NO_CHAIN)
         suspension = self._suspension()
         if suspension is None and state.height == 0 and self._has_lost_chain():
             return RestoreWait(WaitReason.NO_CHAIN)
@@ -148,6 +150,28 @@ class Signatory:
         """Return how many more nodes must confirm a branch before this node votes: at least 1 while it waits."""
         wait = self.restore_wait(state)
         return 0 if wait is None else wait.needed
+
+    def abandon_lost_source(self, state: State) -> list[Keep]:
+        """On the operator's request, replace a wait for lost blocks with the wait of a restored voter.
+
+        The next vote may surround the last one, so the suspension lasts until other nodes no longer compare the two.
+        Return the rows to persist, or none if the node does not wait for lost blocks.
+        """
+        if self.restore_wait(state) != RestoreWait(WaitReason.LOST_SOURCE):
+            return []
+        source = state.justified.hour
+        lowered = {
+            row: replace(journal, source_hour=source)
+            for row, journal in self._journals.items()
+            if journal.source_hour > source
+        }
+        last_target = max(journal.target_hour for journal in lowered.values())
+        suspension = self._abstain(max(state.checkpoint.epoch + 1, last_target + VOTES_KEPT))
+        self.trusts_branch = False
+        self._journals |= lowered
+        self._rows = {row: pack(journal) for row, journal in self._journals.items()}
+        self._signers.clear()
+        return [suspension, *(Keep(table, key, self._rows[table, key]) for table, key in lowered)]
 
     def _suspension(self) -> SigningJournal | None:
         """Return the last suspension, unless the node has voted since, so that its journal protects it again."""
@@ -215,8 +239,8 @@ class Signatory:
         keys = None if member is None else self.own.keys_of(member.era_key)
         if signer is None or keys is None:
             return None, []
-        if self.own.node in joining_voters(state.checkpoint) and not self._may_confirm(state):
-            return None, []
+        if self.own.node in joining_voters(state.checkpoint) and self.restore_wait(state) is not None:
+            return None, []  # its block would confirm the branch
         body = pools.body(rules, state, slot, payload)
         if rank < SERVER_RANK and not (body.is_busy or must_publish(self.spec, state, slot)):
             return None, []
@@ -226,11 +250,6 @@ class Signatory:
         if signed is None:
             return None, []
         return Block(signed, body), [self._journal(signer), Notify(DutyDone("block", slot))]
-
-    def _may_confirm(self, state: State) -> bool:
-        """Return whether this node knows that a branch contains every checkpoint that it helped to finalise."""
-        is_current = all(kept.source_hour <= state.justified.hour for kept in self._journals.values())
-        return is_current and self.restore_wait(state) is None
 
     def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[ConsensusAction]]:
         """Sign this epoch's finality vote, once. Its source is the highest checkpoint that a quorum has voted for.

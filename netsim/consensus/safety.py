@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
+from consensus.machine.restore_wait import RestoreWait, WaitReason
 from consensus.params import RULES_1, RULES_2, RULES_3
 from netsim.consensus.equivocators import Doubled
 from netsim.consensus.observer import STALL_EPOCHS
@@ -73,8 +74,19 @@ def run_clubs(
         results.happened.update(_count_events(made, what))
         if repairs:
             results.happened.update({name: made.world.counts[name] for name in REPAIR_COUNTERS})
+            results.happened["clubs that ended without finality and with a voter's source lost"] += lacks_source(made)
         on_result(result)
     return results
+
+
+def lacks_source(club: AgreementStage) -> bool:
+    """Return whether finality has stopped while a voter reports that it has lost the source of its last vote."""
+    views = ((node.participant.signatory, node.participant.next()[0]) for node in club.measures.honest)
+    return club.behind() > STALL_EPOCHS and any(
+        signatory.restore_wait(state) == RestoreWait(WaitReason.LOST_SOURCE)
+        for signatory, state in views
+        if signatory is not None and signatory.own.node in state.checkpoint.key_of
+    )
 
 
 def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:

@@ -190,7 +190,13 @@ class VoterApi:
         if problem := self._finality().get("own_problem"):
             raise UnavailableError(problem["message"])
         signatory = self._participant.signatory
-        if signatory is not None and signatory.unconfirmed(self._participant.next()[0]):
+        state, _ = self._participant.next()
+        if signatory is None or not signatory.unconfirmed(state):
+            return {}
+        if rows := signatory.abandon_lost_source(state):
+            self._context.host.submit(Endorsed(tuple(rows)))
+            self._context.log.warning("chain.resumed", reason="the operator ended the wait for lost blocks")
+        else:
             self._context.opened.home.trusted_block.unlink(missing_ok=True)  # the operator trusts this branch instead
             signatory.trusts_branch = True
             self._context.log.warning("chain.resumed", reason="the operator ended the wait after a restore")

@@ -110,6 +110,14 @@ def _describe_restore_wait(status: FinalityStatus, *, is_isolated: bool = False)
             return "this node was restored, and does not vote before it has received the chain from another member"
         case "clock":
             return "this node was restored, and does not vote before the other members have confirmed its clock"
+        case "lost_source":
+            cause = "it has lost blocks that its last vote builds on"
+            if is_isolated or not is_waiting(status):
+                return f"this node cannot vote yet, because {cause}: keep it running and connected to the other voters"
+            return (
+                f"this node is stuck and cannot vote, because {cause}: ask every member to come online, since one may "
+                f"have them. If finality still waits then, {way_out}"
+            )
         case "own_quorum":
             return (
                 "this node was restored, and may have finalised blocks that no other current voter has seen: "

@@ -77,7 +77,11 @@ class OwnProblem(TypedDict):
 class RestoreStatus(TypedDict):
     """Why a restored voter does not vote yet."""
 
-    reason: Annotated[str, "`no_chain`, `clock`, `own_quorum` (it needs nobody else's vote) or `confirmations`."]
+    reason: Annotated[
+        str,
+        "`no_chain`, `clock`, `own_quorum` (it needs nobody else's vote), `confirmations` or `lost_source` (it lacks "
+        "blocks that its last vote builds on).",
+    ]
     nodes: Annotated[list[Hex], "The voters whose signatures it waits for."]
 
 
@@ -166,7 +170,8 @@ RESUME_VOTING: Final = DaemonCall(
     NoFields,
     NoFields,
     "Let a restored voter vote without waiting for the other voters.",
-    details="The node may then contradict a vote that it has forgotten, and be expelled for it.",
+    details="The node may then contradict a vote that it has forgotten, and be expelled for it. "
+    "If it waits because of `lost_source`, it gives up the lost blocks and still waits for the other voters.",
 )
 
 

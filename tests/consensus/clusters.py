@@ -171,6 +171,19 @@ class Cluster:
         for number in numbers:
             self.down[number] = self.up.pop(number).rows
 
+    def lose_justified_checkpoint(self) -> None:
+        """Let node 0 of two new voters vote from a checkpoint that only it knows as justified, and lose its chain."""
+        slots = self.params.hour_slots
+        self.run(4 * slots)
+        earlier_rows = dict(self.up[1].rows)
+        self.run(5 * slots)
+        self.stop(1)
+        self.run(6 * slots)
+        self.stop(0)
+        for number, chain in ((1, earlier_rows), (0, {})):
+            journals = {name: row for name, row in self.down.pop(number).items() if name[0] == "journal"}
+            self.start(number, chain | journals)
+
     def part(self, *sides: Sequence[int]) -> None:
         """Partition the network into `sides`; a single side with all nodes heals it."""
         self.sides = {number: side for side, numbers in enumerate(sides) for number in numbers}

@@ -173,3 +173,33 @@ def test_restored_voter_waits_for_its_clock_to_be_confirmed():
     club.do(restored, club.signatory(0).confirm_clock(slot))
     club.epochs(2)
     assert restored.votes()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_voter_that_abandons_a_lost_source_waits_like_a_restored_one(restarts):
+    club = founded(2, 3)
+    assert club.signatory(0).abandon_lost_source(club.up[0].participant.next()[0]) == []
+    club.lose_justified_checkpoint()
+    assert not club.is_finalising(0)
+    assert (club.wait(0), club.wait(1), club.up[0].votes()) == (RestoreWait(WaitReason.LOST_SOURCE), None, [])
+    club.stop(1)
+    club.signatory(0).trusts_branch = True
+    club.do(club.up[0], club.signatory(0).abandon_lost_source(club.up[0].participant.next()[0]))
+    if restarts:
+        club.stop(0)
+        club.start(0)
+    club.epochs(4)
+    assert club.waits_for(0) == {1}
+    club.start(1)
+    assert club.is_finalising(0, 1)
+
+
+def test_voter_that_abandons_a_lost_source_at_once_is_not_expelled():
+    club = founded(2, 3)
+    before_repair = club.up[0]
+    club.lose_justified_checkpoint()
+    club.up[1].participant.pools.add_vote(before_repair.votes()[-1])
+    club.do(club.up[0], club.signatory(0).abandon_lost_source(club.up[0].participant.next()[0]))
+    club.epochs(3)
+    assert club.is_finalising(0, 1)
+    assert not club.checkpoint().expelled

@@ -18,7 +18,7 @@ from netsim.__main__ import BROKE, HELD, main
 from netsim.consensus import checkpoints, repairs
 from netsim.consensus.clubs import partition
 from netsim.consensus.random_clubs import EPOCH_MS, SCENARIO
-from netsim.consensus.safety import run_clubs
+from netsim.consensus.safety import lacks_source, run_clubs
 from netsim.consensus.scenarios import AgreementStage, stage
 from netsim.engine import replay
 from netsim.engine.checks import judge
@@ -198,6 +198,7 @@ def test_repair_that_loses_the_only_copy_of_a_justified_checkpoint(forgets_ms):
     assert club.broken is None
     # An intact journal forbids every vote on the remaining branch.
     assert (club.behind() <= 3) == bool(club.world.counts["forgotten votes surrounded"]) == bool(forgets_ms)
+    assert lacks_source(club) == (not forgets_ms)
 
 
 @pytest.mark.parametrize("forgets_ms", [0, 2 * EPOCH_MS])

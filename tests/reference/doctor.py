@@ -430,7 +430,7 @@ CODES: Final = {
         (
             "finality.restored",
             WARN,
-            "This voter was restored, and votes again once enough others have signed on its chain.",
+            "This voter was restored or repaired, and waits for other voters' signatures or for blocks that it lost.",
             "Wait for the other voters, or see `lucid-node network resume-voting --help`.",
         ),
         (

@@ -202,6 +202,8 @@ def resume_voting(args: argparse.Namespace, home: Home, console: Console) -> int
         return DONE
     if problem := finality.get("own_problem"):
         raise UnavailableError(problem["message"])
+    if "restore" in finality and finality["restore"]["reason"] == "lost_source":
+        return _abandon_lost_blocks(home, console, yes=args.yes)
     console.warn(
         "warning: this node has forgotten its votes, and too few other voters have confirmed its chain. If it helped "
         "to finalise blocks that it does not have now, voting can finalise a second history and get this node expelled "
@@ -213,6 +215,20 @@ def resume_voting(args: argparse.Namespace, home: Home, console: Console) -> int
     ask(home.path, RESUME_VOTING)
     console.say("This node votes again once it has checked that its keys are not in use elsewhere.")
     console.say("If you restart it before its first vote, run this command again.")
+    console.result({"resumed": True})
+    return DONE
+
+
+def _abandon_lost_blocks(home: Home, console: Console, *, yes: bool) -> int:
+    console.warn(
+        "warning: this node has lost blocks that its last vote builds on. Without them its next vote contradicts that "
+        "one, and a member that kept both can get this node expelled for ever. Continue only if finality still waits "
+        "while every member that may ever return is online"
+    )
+    if not console.confirm("Give up the lost blocks?", "the node still waits", yes=yes):
+        return NO
+    ask(home.path, RESUME_VOTING)
+    console.say("This node now waits like a restored voter: `lucid-node status` shows what it needs to vote again.")
     console.result({"resumed": True})
     return DONE
 
@@ -284,7 +300,9 @@ def _define_resume(parser: CommandParser) -> None:
         "A restored voter has forgotten its votes, so it waits until enough other voters have signed on its chain. "
         "Use this only if those voters will never return, or if this node is the only voter, and first compare the "
         "final checkpoint with every member. If the node's chain is missing blocks that it once helped to "
-        "finalise, voting can finalise a second history and get the node expelled.",
+        "finalise, voting can finalise a second history and get the node expelled. "
+        "A voter that has lost blocks that its last vote builds on gives them up instead, and then waits like a "
+        "restored voter. It too risks expulsion.",
         examples=["lucid-node network resume-voting"],
     )
     add_yes(parser)

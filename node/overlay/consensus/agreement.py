@@ -103,7 +103,7 @@ class TwinSeen(NamedTuple):
 
 
 class Endorsed(NamedTuple):
-    """Notice from the host: the actions that broadcast an endorsement, which the operator has requested."""
+    """Notice from the host: the actions for a request of the operator, such as broadcasting an endorsement."""
 
     actions: tuple[ConsensusAction, ...]
 

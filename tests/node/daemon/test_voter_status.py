@@ -5,8 +5,10 @@ from itertools import combinations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+import trio
 
 from consensus.blocks.finality import is_quorum, quorum_size
 from consensus.calendar import Timeline
@@ -304,3 +306,32 @@ def test_resume_voting_is_named_only_if_waiting_may_not_help(reason: str, missin
     status["restore"] = {"reason": reason, "nodes": ["a" * 64]}
     assert "was restored" in explain_stall(status)
     assert ("resume-voting" in explain_stall(status)) == names_the_risk
+
+
+def test_voter_that_lost_its_source_is_named_as_stuck_until_its_operator_resumes(daemon, monkeypatch):
+    club = Club(2, LASTING, rules_2_era=0)
+    club.lose_justified_checkpoint()
+    club.epochs(4)
+    status = finality(club, 0)
+    (finding,) = finality_findings({"chain": {"finality": status}, "directory": 2})
+    for text in (finding.mend, explain_stall(status), [*describe_finality(status)][-1]):
+        assert all(words in text for words in ("stuck", "lost blocks", "resume-voting"))
+    assert "resume-voting" not in describe_wait(status, is_isolated=True)
+    assert "keep it running" in [*describe_finality(status | {"missing": []})][-1]
+
+    api = Mock(_participant=club.up[0].participant, _finality=lambda: status)
+    api._context.host.submit = lambda order: club.do(club.up[0], order.actions)
+
+    def ask(_home, call):
+        return {"finality": status} if call is MEMBERS else trio.run(VoterApi._resume_voting, api, None)
+
+    monkeypatch.setattr(voters, "ask", ask)
+    with pytest.raises(UsageError, match="--yes"):
+        daemon.run("resume-voting")
+    assert finality(club, 0)["restore"]["reason"] == "lost_source"
+    assert "waits like a restored voter" in daemon.run("resume-voting", "--yes", as_json=False)
+    club.stop(0)
+    club.start(0)
+    assert finality(club, 0)["restore"]["reason"] == "confirmations"
+    assert club.is_finalising(0, 1)
+    assert codes(finality(club, 0)) == []
