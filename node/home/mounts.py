@@ -14,6 +14,7 @@ from typing import Final
 from node.console import shell_word
 
 FSTAB: Final = Path("/etc/fstab")
+MOUNTED: Final = Path("/proc/self/mounts")
 UNITS: Final = Path("/etc/systemd/system")
 REMOVABLE_MEDIA: Final = (Path("/media"), Path("/run/media"))
 """The directories in which desktops mount removable media, as in /media/USER/LABEL."""
@@ -27,7 +28,8 @@ def missing_mount(path: Path) -> Path | None:
     path = path.resolve()
     above = [path, *path.parents]
     for point in _points():
-        if point in above and not os.path.ismount(point):
+        # `ismount` overlooks a bind mount within one file system.
+        if point in above and not os.path.ismount(point) and point not in _listed_in(MOUNTED):
             return point
     for folder in REMOVABLE_MEDIA:
         if folder in path.parents:
@@ -45,12 +47,16 @@ def unmounted_message(path: Path, mount: Path) -> str:
     )
 
 
-def _points() -> Iterator[Path]:
+def _listed_in(table: Path) -> Iterator[Path]:
     with suppress(OSError):
-        for line in FSTAB.read_text(errors="replace", encoding="utf-8").splitlines():
+        for line in table.read_text(errors="replace", encoding="utf-8").splitlines():
             fields = line.split()
             if len(fields) > 2 and not line.lstrip().startswith("#") and fields[1].startswith("/"):
                 yield Path(_OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[1]))
+
+
+def _points() -> Iterator[Path]:
+    yield from _listed_in(FSTAB)
     for unit in UNITS.glob("*.mount"):
         with suppress(OSError):
             yield from map(Path, _WHERE.findall(unit.read_text(errors="replace", encoding="utf-8")))

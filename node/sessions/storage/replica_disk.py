@@ -60,13 +60,15 @@ class ReplicaDisk:
         self.marker = files.marker = _marker_of(node)
         self._glitches = deque[float](maxlen=GLITCHES)
         self._failing_since: dict[Digest, float] = {}
+        self._sample: Sequence[Digest] = ()
 
     def check(self, expected: Sequence[Digest], now_s: float) -> str | None:
         """Look at the disk, and return its problem. `expected` is a sample of the replicas that have records."""
         with self.files.lock:
+            self._sample = expected
             try:
-                self._recognise(expected)
-                self._give_up_unreadable(expected, now_s)
+                self._recognise()
+                self._give_up_unreadable(now_s)
                 problem = self._health_problem(now_s)
             except (UnavailableError, UsageError) as error:
                 self._failing_since.clear()
@@ -91,11 +93,23 @@ class ReplicaDisk:
         """Return whether a directory has this node's marker. Raises OSError."""
         return read_optional(folder / MARKER) == self.marker
 
+    def has_sample(self, folder: Path) -> bool:
+        """Return whether a directory has most of the last check's sample. A marker alone may be left from earlier."""
+        return not self._sample or 2 * self._count_sample(folder) > len(self._sample)
+
+    def _count_sample(self, folder: Path) -> int:
+        return sum(replica_path(folder, name).exists() for name in self._sample)
+
+    def _empty_mount_point(self, folder: Path) -> Path | None:
+        mount = missing_mount(folder)
+        if mount is None or mount == missing_mount(self.home.path) or any(folder.glob("??/*.replica")):
+            return None
+        return mount
+
     def mark(self, folder: Path) -> None:
         """Write this node's marker. Raises UnavailableError if the directory is unsuitable, and OSError."""
         self._refuse_foreign(folder)
-        mount = missing_mount(folder)
-        if mount is not None and mount != missing_mount(self.home.path) and not any(folder.glob("??/*.replica")):
+        if (mount := self._empty_mount_point(folder)) is not None:
             raise UnavailableError(unmounted_message(folder, mount))
         is_default = folder.resolve() == self.home.replicas.resolve()
         if not is_default and folder.resolve().is_relative_to(self.home.path.resolve()):
@@ -114,13 +128,15 @@ class ReplicaDisk:
                 "or empty the directory if that node is gone"
             )
 
-    def _recognise(self, expected: Sequence[Digest]) -> None:
+    def _recognise(self) -> None:
         stored = REPLICA_LOCATION.read(self.home.replica_location)
         self._use(location := stored or load_location(self.home))
         folder = self.files.folder
+        if self.is_marked(folder) and self._empty_mount_point(folder) is not None:
+            (folder / MARKER).unlink()  # it dates from before a disk was mounted here
         if not self.is_marked(folder):
             self._refuse_foreign(folder)
-            if not self._may_adopt(folder, expected, is_first=stored is None):
+            if not self._may_adopt(folder, is_first=stored is None):
                 raise UnavailableError(
                     f"the replica disk is missing from {folder}, so storing for other members is paused: "
                     f"plug it in and mount it, or run {CLAIM} if it is lost"
@@ -130,16 +146,15 @@ class ReplicaDisk:
             with suppress(OSError):  # the data directory's disk has its own checks, and the next check tries again
                 save_location(self.home, location)
 
-    def _may_adopt(self, folder: Path, expected: Sequence[Digest], *, is_first: bool) -> bool:
+    def _may_adopt(self, folder: Path, *, is_first: bool) -> bool:
         """Return whether a directory without a valid marker is the replica directory, and not its mount point."""
-        present = sum(replica_path(folder, name).exists() for name in expected)
         if is_first:  # a restored data directory has records, but no directory that could be a mount point
-            return present > 0 or not expected or not os.path.lexists(folder)
-        if not expected:
+            return self._count_sample(folder) > 0 or not self._sample or not os.path.lexists(folder)
+        if not self._sample:
             return (folder / MARKER).exists() or not os.path.lexists(folder)
-        return 2 * present > len(expected)  # an earlier release may have downloaded some onto the mount point
+        return self.has_sample(folder)  # an earlier release may have downloaded some onto the mount point
 
-    def _give_up_unreadable(self, expected: Sequence[Digest], now_s: float) -> None:
+    def _give_up_unreadable(self, now_s: float) -> None:
         """Treat a file as damaged once it has been unreadable for GLITCH_WINDOW_S on a disk that otherwise works."""
         files = self.files
         if (fault := files.fault) is None or files.other_folder is not None:  # a move may have rescued it
@@ -149,7 +164,7 @@ class ReplicaDisk:
         if now_s - self._failing_since.setdefault(name, now_s) < GLITCH_WINDOW_S:
             return
         self._failing_since.clear()
-        others = [other for other in expected if other != name]
+        others = [other for other in self._sample if other != name]
         readable = sum(files.segments(other, [0]) is not None for other in others)
         if 2 * readable >= len(others):
             with suppress(OSError):  # the fault stays

@@ -15,7 +15,15 @@ from consensus.merkle import segment_root
 from node.exits import UnavailableError
 from node.home.replica_location import ReplicaLocation, directory_of, load_location
 from node.sessions.storage.replica_disk import ReplicaDisk
-from node.store.chunks.replicas import FILE_NAME, MARKER, RESERVE_BYTES, marked_directory, read_optional
+from node.store.chunks.replicas import (
+    FILE_NAME,
+    MARKER,
+    MOVED_FILE,
+    RESERVE_BYTES,
+    is_present,
+    marked_directory,
+    read_optional,
+)
 from pipeline import durable
 from pipeline.stores import free_bytes
 
@@ -29,7 +37,7 @@ def move_replicas(disk: ReplicaDisk, configured: str) -> Iterator[Path]:
         return
     source, target = directory_of(disk.home, location.current), directory_of(disk.home, configured)
     if location.other is None:
-        if disk.is_marked(target) and (not disk.is_marked(source) or source.samefile(target)):
+        if disk.is_marked(target) and (source.samefile(target) if disk.is_marked(source) else disk.has_sample(target)):
             disk.relocate(ReplicaLocation(configured))  # the same disk under another name
             return
         _require_space(disk, source, target)
@@ -59,7 +67,8 @@ def _copy_all(disk: ReplicaDisk, source: Path, target: Path) -> Iterator[Path]:
     read_error = None
     for file in _files(disk, source):
         with _both(disk, source, target) as (old, new):
-            is_needed = file.suffix != ".part" and not _is_intact_replica(new / file)
+            is_copied = file.suffix == ".replica" and is_present(new / file)  # verified before its source is removed
+            is_needed = file.suffix != ".part" and not is_copied
             try:
                 data = read_optional(old / file) if is_needed else None
             except OSError as error:
@@ -88,19 +97,19 @@ def _empty_other(disk: ReplicaDisk) -> Iterator[Path]:
         yield file
     with _both(disk, other, current) as (old, _):
         disk.relocate(ReplicaLocation(location.current))
-        (old / "move.tmp").unlink(missing_ok=True)
+        (old / MOVED_FILE).unlink(missing_ok=True)
         (old / MARKER).unlink()
 
 
 def _is_only_copy(file: Path, counterpart: Path) -> bool:
-    if not counterpart.exists():
+    if not is_present(counterpart):
         return file.suffix != ".part"
     return not _is_intact_replica(counterpart) and _is_intact_replica(file)
 
 
 def _is_intact_replica(file: Path) -> bool:
     """Return whether a file matches the root in its name. Either disk can decay during a move. Raises OSError."""
-    return file.suffix == ".replica" and file.exists() and segment_root(file.read_bytes()).hex() == file.stem
+    return file.suffix == ".replica" and is_present(file) and segment_root(file.read_bytes()).hex() == file.stem
 
 
 @contextmanager
@@ -129,7 +138,7 @@ def _write_verified(folder: Path, file: Path, data: bytes) -> None:
         if not (folder / parent).exists():
             (folder / parent).mkdir(mode=0o700)
             durable.sync(folder / parent.parent)
-    temporary = folder / "move.tmp"
+    temporary = folder / MOVED_FILE
     try:
         temporary.touch(0o600)
         with temporary.open("w+b") as out:

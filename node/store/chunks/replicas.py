@@ -33,6 +33,8 @@ RESERVE_BYTES: Final = 256 << 20
 _READ_BYTES: Final = 64 * SEGMENT
 
 MARKER: Final = "lucid-replicas"
+MOVED_FILE: Final = "move.tmp"
+"""The file that a move is writing. After a crash it may hold any replica."""
 KINDS: Final = ("replica", "leaves", "part", "deposit")
 FILE_NAME: Final = re.compile(rf"([0-9a-f]{{64}})\.({'|'.join(KINDS)})")
 _NOT_FAULTS: Final = (errno.ENOENT, errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -68,6 +70,15 @@ def read_optional(file: Path) -> bytes | None:
         return file.read_bytes()
     except FileNotFoundError:
         return None
+
+
+def is_present(file: Path) -> bool:
+    """Return whether a file exists. Raises OSError, which `Path.exists` takes for absence from Python 3.14."""
+    try:
+        file.stat()
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def replica_path(folder: Path, name: Digest, kind: str = "replica") -> Path:
@@ -115,8 +126,12 @@ class ReplicaFiles:
         return max(0, self.spare())
 
     def disk(self, data_directory: Path) -> dict[str, int]:
-        """Return the data directory's free space, and the space available for replicas, for `status`."""
-        return {"disk_free": free_bytes(data_directory), "replica_room": self.available_space()}
+        """Return the free space of both disks, and the part that is available for replicas, for `status`."""
+        try:
+            free = free_bytes(self.folder)
+        except OSError:  # the next check of the disk reports it
+            free = 0
+        return {"disk_free": free, "home_disk_free": free_bytes(data_directory), "replica_room": self.available_space()}
 
     @property
     def is_paused(self) -> bool:
@@ -201,10 +216,12 @@ class ReplicaFiles:
                 with replica_path(folder, name).open("rb") as file:
                     actual, _, leaves = _hash(file)
             except FileNotFoundError:
-                return False
+                actual, leaves = None, b""
             if actual == name and read_optional(replica_path(folder, name, "leaves")) != leaves:
                 _write_synced(replica_path(folder, name, "leaves"), leaves)
-            return actual == name
+            if actual == name or self.other_folder is None:
+                return actual == name
+        raise OSError(errno.EBUSY, "the other end of the unfinished move may have an intact copy")
 
     def probe(self, name: Digest) -> None:
         """Read a replica's files and write one beside them, to see whether a fault lasts. Raises OSError."""
@@ -311,7 +328,7 @@ class ReplicaFiles:
     def discard_remains(self, name: Digest) -> None:
         """Delete the files of a replica unless it is complete. Raises OSError."""
         with self.lock, self._on_disk(name) as folder:
-            if not replica_path(folder, name).exists():
+            if not is_present(replica_path(folder, name)):
                 _unlink(folder, name)
 
     def names(self) -> list[Digest]:
@@ -356,8 +373,11 @@ def _write_synced(file: Path, data: bytes) -> None:
 
 
 def _unlink(folder: Path, name: Digest) -> None:
+    if is_present(folder / MOVED_FILE):
+        (folder / MOVED_FILE).unlink()
+        sync(folder)
     for kind in KINDS:
-        if (file := replica_path(folder, name, kind)).exists():  # a read-only disk also refuses an absent file
+        if is_present(file := replica_path(folder, name, kind)):  # a read-only disk also refuses an absent file
             file.unlink()
     with suppress(FileNotFoundError):
         sync(replica_path(folder, name).parent)

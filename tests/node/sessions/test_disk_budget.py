@@ -69,7 +69,8 @@ def test_replicas_leave_space_for_recording_and_pruning(home, free):
 def test_second_disk_has_its_own_budget(home, free, tmp_path):
     home.write_settings({"replicas_at": str(tmp_path / "usb"), "replicas_gb": 40})
     replicas = budgeted_replicas(home)
-    assert replicas.disk(home.path) == {"disk_free": 10 * GB, "replica_room": 50 * GB - RESERVE_BYTES}
+    space = {"disk_free": 50 * GB, "home_disk_free": 10 * GB, "replica_room": 50 * GB - RESERVE_BYTES}
+    assert replicas.disk(home.path) == space
     assert (findings(home), check_system.default_offer_gb(home)) == ({}, 10)
     home.chunks.symlink_to(tmp_path / "usb")
     assert replicas.spare() == 50 * GB - RESERVE_BYTES - HEADROOM_BYTES

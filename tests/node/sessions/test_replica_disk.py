@@ -7,16 +7,18 @@ import subprocess
 import sys
 from itertools import islice
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from consensus.merkle import segment_root
 from node.exits import UnavailableError, UsageError
 from node.health.check_home import check_failures
 from node.overlay.replica_protocol.host_messages import RejectReplica, Serve
 from node.sessions.replicas.disk_upkeep import COMPARED_PER_S
 from node.sessions.storage.replica_disk import GLITCH_WINDOW_S, GLITCHES, MOVE_FAILURE, claim_replica_directory
 from node.sessions.storage.replica_move import move_replicas
-from node.store.chunks.replicas import MARKER
+from node.store.chunks.replicas import MARKER, MOVED_FILE
 from tests.node.sessions.volunteer_world import OWNER, VOLUNTEER, VolunteerWorld
 
 pytestmark = pytest.mark.component
@@ -94,6 +96,25 @@ def test_mount_point_with_a_stray_replica_is_not_adopted(world):
     assert "is missing" in world.problem()
 
 
+def test_marker_beneath_a_mounted_disk_is_not_taken_for_the_disk(world, tmp_path, monkeypatch):
+    (tmp_path / "fstab").write_text(f"LABEL=usb {world.home.replicas} ext4 nofail\n")
+    monkeypatch.setattr("node.home.mounts.FSTAB", tmp_path / "fstab")
+    unplug(world)
+    (world.home.replicas / MARKER).write_bytes(world.disk.marker)
+    world.reboot()
+    world.delete(world.chunks[0])
+    world.tend()
+    assert (world.held(), world.unconfirmed()) == ({*world.chunks[1:]}, 1)
+    assert "is missing" in world.problem()
+
+
+def test_empty_bind_mount_is_usable(tmp_path, monkeypatch):
+    (tmp_path / "fstab").write_text(f"/srv/replicas {tmp_path}/home/replicas none bind\n")
+    for table in ("FSTAB", "MOUNTED"):
+        monkeypatch.setattr(f"node.home.mounts.{table}", tmp_path / "fstab")
+    assert not VolunteerWorld(tmp_path / "home").problem()
+
+
 def test_damaged_marker_location_and_leaves_are_rewritten(world):
     for file in (world.home.replicas / MARKER, world.home.replica_location, world.file(world.chunks[0], "leaves")):
         intact = file.read_bytes()
@@ -163,6 +184,20 @@ def test_deletion_stays_pending_across_restarts_and_reaches_an_owner_that_was_of
     assert ("out", world.chunks[0]) in world.owner.rows
     world.run(world.limits.sync_hours + 1)
     assert ("gone", world.chunks[0]) in world.owner.rows
+
+
+def test_file_that_cannot_be_looked_up_is_not_confirmed_as_deleted(world, monkeypatch):
+    monkeypatch.setattr(Path, "exists", os.path.exists)  # as from Python 3.14
+    fail_on(monkeypatch, world.file(world.chunks[0]).name, (os, "stat"))
+    world.delete(world.chunks[0])
+    assert world.unconfirmed() == 1
+
+
+def test_deletion_reaches_the_copy_that_a_crashed_move_was_writing(world, usb):
+    next(move_replicas(world.disk, str(usb)))
+    shutil.copy(world.file(world.chunks[0]), usb / MOVED_FILE)
+    world.delete(world.chunks[0])
+    assert (world.unconfirmed(), (usb / MOVED_FILE).exists()) == (0, False)
 
 
 def test_owner_waits_for_a_holder_that_it_rejected_while_the_disk_was_missing(world):
@@ -250,8 +285,28 @@ def test_interrupted_move_keeps_serving_and_deleting(world, usb, steps):
 def test_move_keeps_the_intact_copy_when_the_one_in_use_decays(world, usb, steps, is_abandoned):
     list(islice(move_replicas(world.disk, str(usb)), steps))
     max(map(world.file, world.chunks)).write_bytes(b"")
+    world.perform(world.upkeep.compare)
+    world.run(3)
     list(move_replicas(world.disk, "" if is_abandoned else str(usb)))
     assert world.served() == {*world.chunks}
+
+
+def test_resumed_move_hashes_each_replica_once(world, usb):
+    with patch("node.sessions.storage.replica_move.segment_root", wraps=segment_root) as hashing:
+        for steps in (9, 9, None):
+            list(islice(move_replicas(world.disk, str(usb)), steps))
+    assert hashing.call_count == len(world.served()) == 3
+
+
+def test_old_marker_in_the_target_does_not_replace_a_missing_disk(world, usb):
+    world.disk.mark(usb)
+    unplug(world)
+    world.keep_at(usb)
+    world.tend()
+    assert world.held() == {*world.chunks}
+    plug_in(world)
+    world.tend()
+    assert (world.files.folder, world.served()) == (usb, {*world.chunks})
 
 
 def test_another_name_for_the_same_directory_moves_nothing(world, tmp_path, usb):
