@@ -73,7 +73,8 @@ class ReplicaCounts(TypedDict):
 class DiskSpace(TypedDict):
     """The free disk space."""
 
-    disk_free: Annotated[int, "Free bytes on the data directory's disk."]
+    disk_free: Annotated[int, "Free bytes on the replica directory's disk."]
+    home_disk_free: Annotated[int, "Free bytes on the data directory's disk."]
     replica_room: Annotated[int, "Free bytes that replicas may use."]
 
 

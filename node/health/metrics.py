@@ -103,7 +103,13 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
         "Replicas missing from under-replicated chunks.",
         lambda status: status["replicas_owed"],
     ),
-    ("lucid_disk_free_bytes", "gauge", "Free space on the data directory's disk.", lambda status: status["disk_free"]),
+    ("lucid_disk_free_bytes", "gauge", "Free space on the replica disk.", lambda status: status["disk_free"]),
+    (
+        "lucid_home_disk_free_bytes",
+        "gauge",
+        "Free space on the data directory's disk.",
+        lambda status: status.get("home_disk_free"),  # a daemon of an earlier release does not report it
+    ),
     ("lucid_steps_total", "counter", "Steps of the peer state machine.", lambda status: status["steps"]),
     (
         "lucid_failures_total",

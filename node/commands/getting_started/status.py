@@ -201,13 +201,11 @@ def _has_network(status: NodeStatus) -> bool:
 
 
 def _disk_lines(status: NodeStatus) -> Iterator[str]:
-    if status["disk_free"] < LOW_BYTES:
+    free = status.get("home_disk_free", status["disk_free"])  # a daemon of an earlier release reports only one disk
+    if free < LOW_BYTES:
         is_refusing = status["network"] and status["replica_bytes_most"] and not status["replica_room"]
         taken = "; no more replicas are accepted" if is_refusing else ""
-        yield (
-            f"disk       {size(status['disk_free'])} free{taken}: free some space, "
-            "or remove sessions with `lucid-node delete`"
-        )
+        yield (f"disk       {size(free)} free{taken}: free some space, or remove sessions with `lucid-node delete`")
 
 
 def _replica_lines(status: NodeStatus) -> Iterator[str]:

@@ -31,6 +31,7 @@ DAEMON_STATUS = {
     "chunks_owed": 9,
     "replicas_owed": 20,
     "disk_free": 10**10,
+    "home_disk_free": 10**9,
     "steps": 10,
 }
 
@@ -38,7 +39,7 @@ DAEMON_STATUS = {
 def test_prometheus_parses_the_metrics_with_their_labels() -> None:
     families = {family.name: family for family in text_string_to_metric_families(format_metrics(DAEMON_STATUS))}
     assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
-    assert len(families) == 20
+    assert len(families) == 21
     for family in families.values():
         assert family.documentation, family.name
         (sample,) = family.samples
@@ -68,7 +69,7 @@ def test_chain_adds_six_metrics() -> None:
     families = {
         one.name: one for one in text_string_to_metric_families(format_metrics({**DAEMON_STATUS, "chain": chain}))
     }
-    assert len(families) == 27
+    assert len(families) == 28
     told = {f"lucid_{name}": value for name, value in chain.items()} | {"lucid_clock_offset_seconds": -0.012}
     assert {name: families[name].samples[0].value for name in told} == told
     without = {one.name for one in text_string_to_metric_families(format_metrics({**DAEMON_STATUS, "chain": None}))}
