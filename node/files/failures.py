@@ -27,6 +27,16 @@ FAILURE: Final = StateFile(
 )
 
 
+def activity_for(kind: str, subject: str | int) -> str:
+    """Name an activity that fails separately for each subject, such as a backup destination. `kind` has no dot."""
+    return f"{kind}.{subject}"
+
+
+def kind_of(activity: str) -> str:
+    """Return an activity's name without its subject."""
+    return activity.partition(".")[0]
+
+
 @contextmanager
 def reporting_failure(root: Path, activity: str, what: str) -> Iterator[None]:
     """Continue after a file error in the block, and report it as `what: reason` until the same activity succeeds.

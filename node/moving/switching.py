@@ -21,7 +21,7 @@ from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import genesis_trust
 from consensus.ids import Digest, Network, SessionId
 from consensus.signing import KeyPair
-from node.files.failures import clear_failure, load_failures
+from node.files.failures import clear_failure, kind_of, load_failures
 from node.home.data_directory import Home
 from node.home.replica_location import replica_directory
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
@@ -173,7 +173,7 @@ async def _clear(home: Home, store: Store) -> None:
     for file in (home.leaving, home.provisional, home.offered_checkpoint, home.accepted_checkpoint):
         file.unlink(missing_ok=True)
     for activity in load_failures(home.path):
-        if activity.partition(".")[0] in _NETWORK_ACTIVITIES:
+        if kind_of(activity) in _NETWORK_ACTIVITIES:
             clear_failure(home.path, activity)
 
 

@@ -16,7 +16,7 @@ from typing import Final
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
 from node.console import format_count
-from node.files.failures import reporting_failure
+from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.sessions.id_prefix import name_sessions
 from pipeline import durable
@@ -78,7 +78,7 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
 
 
 def _updating(state: Path, title: str) -> AbstractContextManager[None]:
-    activity = f"backup-receipt.{_file(state, title).stem}"
+    activity = activity_for("backup-receipt", _file(state, title).stem)
     return reporting_failure(state.parent, activity, f"the list of the sessions at {title} cannot be updated")
 
 

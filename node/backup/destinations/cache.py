@@ -30,7 +30,7 @@ from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.backup.paths import BackupPaths
 from node.control.schema import json_as
-from node.files.failures import reporting_failure
+from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
 from pipeline import durable
@@ -199,7 +199,7 @@ class DestinationCache:
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
         what = f"the results for the next backup at {self._store.title} cannot be saved"
-        activity = f"backup-{kind}.{self._folder.name}"
+        activity = activity_for(f"backup-{kind}", self._folder.name)
         with reporting_failure(self._root, activity, what) if kind in _NEEDED_NOTES else suppress(OSError):
             if (listed := list(names)) != self.read_note(kind):
                 _replace(self._folder / f"{kind}.json", json.dumps(listed).encode())

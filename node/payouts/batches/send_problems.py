@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.files.failures import reporting_failure
+from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
@@ -21,7 +21,7 @@ def note_problem(folder: Path, period: int, problem: str) -> bool:
     """Store a period's problem, or remove it if `problem` is empty; return whether that is a change."""
     is_change = read_problems(folder).get(period, "") != problem
     path = folder / f"{period}{SUFFIX}"
-    activity = f"payout-problem.{period}"
+    activity = activity_for("payout-problem", period)
     with reporting_failure(folder.parent, activity, f"the state of payout period {period} cannot be saved"):
         if not problem:
             path.unlink(missing_ok=True)

@@ -14,7 +14,7 @@ from node.backup.last_run import SCRUB, save_check
 from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.exits import UnavailableError
-from node.files.failures import load_failures
+from node.files.failures import kind_of, load_failures
 from node.health.check_home import check_state_files, records_and_redo_log
 from node.search import indexer
 from node.sessions.open_home import open_store
@@ -139,7 +139,7 @@ def test_failed_writes_are_reported_until_a_backup_stores_them(machine, monkeypa
         assert machine.backup().code == 0
         save_check(machine.home.backups, SCRUB, "damage")
     expected = {"backup-access", "backup-destinations", "backup-receipt", "backup-status", "check-result"}
-    activities = {activity.partition(".")[0] for activity in load_failures(machine.path)}
+    activities = {kind_of(activity) for activity in load_failures(machine.path)}
     assert activities == expected | {"backup-lock", "backup-covered"}
     assert machine.backup().code == 0
     assert not load_failures(machine.path)
@@ -216,7 +216,7 @@ def test_an_unusable_cache_is_reported_and_stops_nothing(machine, kind):
     machine.home.backups.mkdir(exist_ok=True)
     (obstacle := machine.home.backups / "copies").touch()
     cache.save_note(kind, ["name"])
-    assert [activity.partition(".")[0] for activity in load_failures(machine.path)] == [f"backup-{kind}"]
+    assert [kind_of(activity) for activity in load_failures(machine.path)] == [f"backup-{kind}"]
     assert cache.cached_snapshots() == set()
     assert str(obstacle) in str(list(check_state_files(machine.home)))
     obstacle.unlink()
