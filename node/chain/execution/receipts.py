@@ -2,17 +2,13 @@
 
     receipts, types ──→ encoded receipts ── `proof` ──→ nodes         root, nodes ──→ verified receipt
 
+The libraries are imported on first use, because an idle daemon does not need them.
+
 Source: EIP-2718, EIP-658; the Merkle Patricia trie (yellow paper, appendix D), as implemented by the `trie` library.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
-
-import rlp
-from eth_bloom.bloom import BloomFilter
-from rlp.exceptions import RLPException
-from trie.exceptions import BadTrieProof, ValidationError
-from trie.hexary import HexaryTrie
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
@@ -25,7 +21,7 @@ from node.chain.execution.index import (
     number_key,
     read_locations,
 )
-from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.execution.rlp_limits import decode_rlp, encode_rlp
 
 RECEIPTS_ROOT = 5
 NUMBER = 8
@@ -41,13 +37,15 @@ def encode_receipts(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]
     for receipt, kind in zip(receipts, kinds, strict=True):
         gas += receipt.gas_used
         logs = [[log.address, list(log.topics), log.data] for log in receipt.logs]
-        body = rlp.encode([int(receipt.ok), gas, bloom_of(receipt.logs), logs])
-        made.append((bytes([kind]) if kind else b"") + bytes(body))
+        body = encode_rlp([int(receipt.ok), gas, bloom_of(receipt.logs), logs])
+        made.append((bytes([kind]) if kind else b"") + body)
     return made
 
 
 def bloom_of(logs: Iterable[EmittedLog]) -> bytes:
     """Return the 256-byte bloom filter of the logs."""
+    from eth_bloom.bloom import BloomFilter
+
     bloom = BloomFilter()
     for log in logs:
         bloom.add(log.address)
@@ -57,35 +55,41 @@ def bloom_of(logs: Iterable[EmittedLog]) -> bytes:
 
 def kinds_of(block: bytes) -> list[int]:
     """Return the type of each transaction in an RLP block."""
-    return [transaction[0] if isinstance(transaction, bytes) else 0 for transaction in rlp.decode(block)[1]]
+    return [transaction[0] if isinstance(transaction, bytes) else 0 for transaction in decode_rlp(block)[1]]
 
 
 def _trie(receipts: Sequence[bytes]) -> Any:  # the library is untyped
+    from trie.hexary import HexaryTrie
+
     made: Any = HexaryTrie({})
     for at, receipt in enumerate(receipts):
-        made[rlp.encode(at)] = receipt
+        made[encode_rlp(at)] = receipt
     return made
 
 
 def root(receipts: Sequence[bytes]) -> bytes:
     """Return the root of a block's encoded receipts, transactions or withdrawals."""
     if len(receipts) == 1:  # as in most blocks: the trie is one leaf, and building it takes ten times as long
-        return keccak256(rlp.encode([b"\x20\x80", receipts[0]]))
+        return keccak256(encode_rlp([b"\x20\x80", receipts[0]]))
     digest: bytes = _trie(receipts).root_hash
     return digest
 
 
 def proof(receipts: Sequence[bytes], at: int) -> tuple[bytes, ...]:
     """Return the trie nodes from the root to receipt `at`."""
-    return tuple(bytes(rlp.encode(node)) for node in _trie(receipts).get_proof(rlp.encode(at)))
+    return tuple(encode_rlp(node) for node in _trie(receipts).get_proof(encode_rlp(at)))
 
 
 def verify_receipt_proof(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
     """Verify a proof and return receipt `at`, whose gas is cumulative. Raises MalformedError for an invalid proof."""
+    from rlp.exceptions import RLPException
+    from trie.exceptions import BadTrieProof, ValidationError
+    from trie.hexary import HexaryTrie
+
     try:
         given: Any = tuple(decode_rlp(node) for node in nodes)
         tries: Any = HexaryTrie  # the library is untyped
-        return decode_receipt(tries.get_from_proof(named, rlp.encode(at), given))
+        return decode_receipt(tries.get_from_proof(named, encode_rlp(at), given))
     except (
         BadTrieProof,
         ValidationError,
@@ -109,7 +113,7 @@ def decode_receipt(data: bytes) -> TransactionReceipt:
 
 def number_of(header: bytes) -> int:
     """Return the block number from a trusted RLP header."""
-    return int.from_bytes(rlp.decode(header)[NUMBER], "big")
+    return int.from_bytes(decode_rlp(header)[NUMBER], "big")
 
 
 def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionLocation, int]]:

@@ -1,17 +1,37 @@
-"""Safe decoding of untrusted RLP. Nesting depth is checked before the recursive decoder runs.
+"""Encoding RLP, and decoding it safely. Nesting depth is checked before the recursive decoder runs.
 
 py-evm needs a higher recursion limit than the library's C code has stack for: 60 KB of nested lists would crash the
 process. Real Ethereum data nests six levels deep.
+
+The library loads pydantic, so it is imported only for decoding, which an idle daemon does not need.
 """
 
+from collections.abc import Sequence
 from typing import Any, Final
-
-import rlp
-from rlp.exceptions import RLPException
 
 from consensus.encoding import MalformedError
 
 DEPTH_MAX: Final = 16
+
+
+def encode_rlp(item: bytes | int | Sequence[Any]) -> bytes:
+    """Encode bytes, a non-negative integer, or a nested list of these."""
+    if isinstance(item, int):
+        item = _shortest_bytes(item)
+    if not isinstance(item, bytes | bytearray):
+        return _with_length(0xC0, b"".join(map(encode_rlp, item)))
+    return bytes(item) if len(item) == 1 and item[0] < 0x80 else _with_length(0x80, bytes(item))
+
+
+def _with_length(base: int, content: bytes) -> bytes:
+    if len(content) < 56:
+        return bytes([base + len(content)]) + content
+    length = _shortest_bytes(len(content))
+    return bytes([base + 55 + len(length)]) + length + content
+
+
+def _shortest_bytes(number: int) -> bytes:
+    return number.to_bytes((number.bit_length() + 7) // 8, "big")
 
 
 def check_depth(data: bytes) -> None:
@@ -44,6 +64,9 @@ def _span(data: bytes, at: int, size: int) -> tuple[int, int]:
 
 def decode_rlp(data: bytes) -> Any:
     """Decode untrusted RLP into bytes and nested lists. Raises MalformedError."""
+    import rlp
+    from rlp.exceptions import RLPException
+
     check_depth(data)
     try:
         return rlp.decode(data)

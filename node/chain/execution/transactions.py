@@ -9,13 +9,10 @@ The rules mirror those in `evm`, which are authoritative. Checking them here kee
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-import rlp
-from rlp.exceptions import RLPException
-
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES
-from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.execution.rlp_limits import decode_rlp, encode_rlp
 from node.chain.outbox_rows import BYTES_MAX
 from node.secp256k1 import sign_digest, signer_of_digest
 
@@ -60,9 +57,9 @@ def sign(
 ) -> bytes:
     """Sign an EIP-1559 transaction. Signatures follow RFC 6979, so the same call always gives the same bytes."""
     fields: list[Any] = [chain_id, nonce, tip, fee, gas, to, value, data, []]
-    signature = sign_digest(secret, keccak256(b"\2" + rlp.encode(fields)))
+    signature = sign_digest(secret, keccak256(b"\2" + encode_rlp(fields)))
     numbers = [signature[64], int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")]
-    return b"\2" + bytes(rlp.encode([*fields, *numbers]))
+    return b"\2" + encode_rlp([*fields, *numbers])
 
 
 def hash_of(data: bytes) -> bytes:
@@ -79,21 +76,21 @@ def read(data: bytes, chain_id: int) -> Transaction:
         raise MalformedError(f"oversized data: the limit for a transaction is {BYTES_MAX} bytes")
     try:
         return _read(data, chain_id)
-    except (RLPException, ValueError, TypeError, IndexError, OverflowError) as error:
+    except (ValueError, TypeError, IndexError, OverflowError) as error:
         raise MalformedError(f"the bytes are not a valid transaction: {type(error).__name__}") from error
 
 
 def _read(data: bytes, chain_id: int) -> Transaction:
     kind = data[0] if data and data[0] < 0x7F else 0
     fields = decode_rlp(data[1:] if kind else data)
-    if not isinstance(fields, list) or rlp.encode(fields) != (data[1:] if kind else data):
+    if not isinstance(fields, list) or encode_rlp(fields) != (data[1:] if kind else data):
         raise MalformedError("the transaction is not canonically encoded")
     match kind, fields:
         case 2, [chain, nonce, tip, fee, gas, to, value, said, access, parity, r, s]:
-            signed = b"\2" + rlp.encode(fields[:9])
+            signed = b"\2" + encode_rlp(fields[:9])
         case 1, [chain, nonce, fee, gas, to, value, said, access, parity, r, s]:
             tip = fee
-            signed = b"\1" + rlp.encode(fields[:8])
+            signed = b"\1" + encode_rlp(fields[:8])
         case 0, [nonce, fee, gas, to, value, said, v, r, s]:
             access = []
             tip = fee
@@ -129,7 +126,7 @@ def _legacy(fields: Sequence[Any], v: int) -> tuple[bytes, bytes, bytes]:
     if v < 37:
         raise MalformedError("only replay-protected (EIP-155) transactions allowed: this one is not bound to a chain")
     chain, parity = divmod(v - 35, 2)
-    return chain.to_bytes(8, "big").lstrip(b"\0"), bytes([parity]).lstrip(b"\0"), rlp.encode([*fields, chain, 0, 0])
+    return chain.to_bytes(8, "big").lstrip(b"\0"), bytes([parity]).lstrip(b"\0"), encode_rlp([*fields, chain, 0, 0])
 
 
 def _number(field: Any) -> int:

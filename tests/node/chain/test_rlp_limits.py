@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
-from node.chain.execution.rlp_limits import DEPTH_MAX, check_depth, decode_rlp
+from node.chain.execution.rlp_limits import DEPTH_MAX, check_depth, decode_rlp, encode_rlp
 from tests.node.chain.test_transactions import nested
 
 TREES = st.recursive(st.binary(max_size=80), lambda inner: st.lists(inner, max_size=5), max_leaves=20)
@@ -21,6 +21,7 @@ def depth_of(tree: Any) -> int:
 @given(TREES)
 def test_decoding_matches_library_within_depth_limit(tree: Any) -> None:
     data = bytes(rlp.encode(tree))
+    assert encode_rlp(tree) == data
     if depth_of(tree) <= DEPTH_MAX:
         assert decode_rlp(data) == tree
     else:
@@ -34,6 +35,11 @@ def test_arbitrary_bytes_round_trip_or_are_rejected(data: bytes) -> None:
         assert rlp.encode(decode_rlp(data)) == data
     except MalformedError:
         return
+
+
+def test_encoding_matches_library_at_every_boundary() -> None:
+    for item in (*range(300), 2**256 - 1, *map(bytes, (*range(300), 65_535, 65_536))):
+        assert (encode_rlp(item), encode_rlp([item])) == (rlp.encode(item), rlp.encode([item]))
 
 
 def test_excess_depth_is_detected_at_any_position() -> None:
