@@ -65,6 +65,8 @@ def test_random_faults_of_mounted_disks(tmp_path, seeds):
     module = ("-m", "tests.node.sessions.mount_sequence", tmp_path, *map(str, seeds))
     command = ["unshare", "--map-root-user", "--mount", sys.executable, *module]
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=Path(__file__).parents[3])
+    if done.stderr.startswith("unshare:"):
+        pytest.skip(f"this machine allows no mount namespace: {done.stderr.strip()}")
     assert done.returncode == 0, done.stdout[-20:] + done.stderr
 
 
