@@ -93,6 +93,10 @@ class Inventory:
         holders = sorted(self._custodies.holder_replicas(chunk), key=lambda holder: not holder[2])
         return [(node, j) for node, j, _ in holders]
 
+    def rejected_holders(self, chunk: Digest) -> list[NodeId]:
+        """Return the nodes that no longer count for our chunk, for example because their disk was away in an audit."""
+        return self._custodies.barred(chunk)
+
     def live_replicas(self, chunk: Digest) -> dict[NodeId, int]:
         """Return the other live holders of a chunk, each with its replica."""
         return {node: j for node, j, live in self._custodies.holder_replicas(chunk) if live}

@@ -95,10 +95,11 @@ class ReplicaFetcher:
         holders = await self._gather(sought, asked)
         if holders is None and search:
             listed = self._survey.has_listed_recently
+            rejected = self._inventory.rejected_holders(order.chunk)  # the survey ignores the replica in their lists
             others = [
                 candidate
                 for candidate in self._inventory.candidates(order)
-                if candidate not in asked and not listed(candidate[0])
+                if candidate not in asked and (candidate[0] in rejected or not listed(candidate[0]))
             ]
             holders = await self._gather(sought, sorted(others, key=lambda candidate: candidate[0] not in self._served))
             asked += others

@@ -1,6 +1,7 @@
 """Long-term replication: the network grows, storage nodes appear, and one of them serves corrupt data."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,6 +11,7 @@ from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, RejectReplica, Uncounted
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.offers import allowance
+from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
 from tests.node.overlay.test_replicate import DATA, OWNER, custody, events, receipt_of, reply_to, settled
 
@@ -183,6 +185,21 @@ def test_four_node_network_resends_rejected_replica_to_same_node():
     world.run(3)
     assert len(world.holders(chunk)) == 3
     assert all(len(custody(one, chunk).ring) == 3 for one in world.sites.values())
+
+
+async def test_restore_asks_a_node_that_was_rejected_while_its_disk_was_away():
+    world, chunk = settled()
+    owner, holder = world.sites[OWNER], min(world.holders(chunk).items())
+    world.step(owner, "on_command", 0, RejectReplica(chunk, holder[0], is_corrupt=False))
+
+    class OnlyCopy(ReplicaFetcher):
+        async def _gather(self, _sought, holders):
+            return DATA if holder in holders else None
+
+    survey = SimpleNamespace(has_listed_recently=lambda _node: True)
+    fetcher = OnlyCopy(OWNER, None, owner.machine.inventory, survey, None, None, None, None, tuple)
+    order = SimpleNamespace(chunk=chunk, deposit=lambda *_: custody(owner, chunk).deposit)
+    assert await fetcher.fetch(FetchTarget(order, b"", bool, ())) == DATA
 
 
 def test_refusing_node_is_replaced_but_keeps_its_replica():
