@@ -61,6 +61,7 @@ _CRASHES: Final = (-signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT, -signal.SIG
 _ACTIVITY: Final = "repair"
 _RELEASE: Final = "damaged-files"
 _BLOCKS: Final = "blocks"
+_BLOCKS_MISSING: Final = "the store has damaged blocks that no peer has sent again: connect to a member that keeps them"
 
 
 class SelfRepair:
@@ -201,8 +202,7 @@ class SelfRepair:
             self._record(_BLOCKS, f"the store had {count} with damage, which the node fetches again from its peers")
         blocks.discovered = 0
         if blocks.damaged:
-            message = "the store has damaged blocks that no peer has sent again: connect to a member that keeps them"
-            report_failure(root, _BLOCKS, message)
+            report_failure(root, _BLOCKS, _BLOCKS_MISSING)
         else:
             clear_failure(root, _BLOCKS)
 
@@ -283,6 +283,8 @@ class SelfRepair:
             await trio.to_thread.run_sync(lambda: replace_database(home.store, prefix, by_successor=has_chain))
         if has_chain:
             await self._inspect(is_complete=True)  # lists the lost blocks
+            if self._inspection.blocks:  # they belong to this repair, and get no alert of their own
+                report_failure(home.path, _BLOCKS, _BLOCKS_MISSING)
         outcome = ["the node rebuilds it from the redo log"]
         if loses_chain:
             outcome.append("It fetches the chain again, for which another member must be online")

@@ -1,26 +1,34 @@
 """Running daemons repair flipped bits and zeroed pages without a command."""
 
+import json
 import os
+import shutil
 import signal
 from random import Random
 
 import pytest
+import trio
 from eth.vm.forks.cancun.constants import BEACON_ROOTS_CONTRACT_CODE
 
 from consensus.history.ancestry import key_of
 from consensus.history.stored_blocks import intact_block
 from consensus.machine.signatory import SILENCE
 from node.alerts import load_alerts
+from node.alerts.rules import GONE_MS
+from node.files.failures import load_failures
 from node.health.check_home import records
+from node.health.monitor import check_once
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.integrity import DATA
 from node.store.reading import read_only
 from node.store.repair_history import PastRepair, save_repairs
 from node.store.rows import encode, row_key
+from node.store.salvage import LAST
 from pipeline.clock import wall_ms
 from tests.node.store.corruption import flip_bit, zero_pages
-from tests.system.homes import Homes
+from tests.system.homes import Homes, typed
 from tests.system.waiting import awaited, within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -78,6 +86,57 @@ async def test_member_repairs_its_chain_database_and_store(homes):
 
 
 @pytest.mark.long
+async def test_member_recovers_from_a_missing_disk_and_damaged_databases_with_one_alert_each(homes, tmp_path):
+    home, owner = Home(homes.path(MEMBER)), homes.path(VOTER)
+    disk, unplugged, source, inbox = (tmp_path / name for name in ("disk", "unplugged", "source", "alerts.jsonl"))
+    disk.mkdir()
+    source.write_bytes(Random(3).randbytes(100_000))
+    homes.set(MEMBER, f'replicas_at = "{disk}"\n[alerts]\nfile = "{inbox}"\n')
+
+    async def delivered(later_ms=0):
+        """Run the health check ahead of its timer, and return all alerts that the daemon has then delivered."""
+        await trio.to_thread.run_sync(check_once, home, wall_ms() + later_ms)
+        await awaited("delivery", lambda: not load_alerts(home, "json"))
+        return [(alert["alert"], alert["state"]) for alert in map(json.loads, inbox.read_text().splitlines())]
+
+    def contents(folder, pattern):
+        """Return the recorded data. The smaller files are metadata, which newer editions replace."""
+        return {file.name: data for file in folder.glob(pattern) if len(data := file.read_bytes()) > 100_000}
+
+    async with homes.daemon(VOTER):
+        async with homes.daemon(MEMBER):
+            await homes.until(VOTER, lambda status: status["holders"] == 2)
+            sessions = [(await typed(owner, "record", "--input", str(source)))["session"] for _ in range(2)]
+            await homes.until(VOTER, lambda status: status["sessions_replicated"] == len(sessions))
+            await homes.until(MEMBER, lambda _status: has_first_block(home))
+            disk.rename(unplugged)
+            disk.mkdir()  # the empty mount point
+            await awaited("pause", lambda: DISK_FAILURE in load_failures(home.path))
+            expected = [("ReplicaDiskFails", "firing")]
+            assert await delivered() == expected
+        replicas, chunks = contents(unplugged, "??/*.replica"), contents(owner / "chunks", "??/*")
+        assert len(replicas) == len(chunks) == len(sessions)
+        flip_bit(home.chain / DATA, BEACON_ROOTS_CONTRACT_CODE, Random(1))
+        zero_pages(home.store / DATA, bytes.fromhex(min(replicas).removesuffix(".replica")))
+        async with homes.daemon(MEMBER):
+            await follows(homes, MEMBER)
+            expected += [("DataRepaired", "firing")] * 2
+            assert await delivered() == expected
+            assert not [*disk.iterdir()], "something was written to the mount point"
+
+            shutil.rmtree(owner / "chunks")  # the unplugged disk now has the only copies
+            unplugged.replace(disk)
+            await awaited("end of the pause", lambda: DISK_FAILURE not in load_failures(home.path))
+            await homes.met([VOTER, MEMBER])
+            await typed(owner, "restore", "--all")
+            assert contents(owner / "chunks", "??/*") == chunks
+            assert replicas.items() <= contents(disk, "??/*.replica").items()
+            await awaited("release of the old files", lambda: len([*home.path.glob(f"*/{LAST}")]) == 2)
+            assert await delivered(GONE_MS + 1) == [*expected, ("ReplicaDiskFails", "resolved")]
+    assert sorted(text.split()[0] for text in repairs(home)) == [str(home.chain), str(home.store)]
+
+
+@pytest.mark.long
 async def test_damage_under_a_running_member_is_repaired_and_blamed_on_the_disk(homes):
     home = Home(homes.path(MEMBER))
     async with homes.daemon(VOTER):
@@ -111,7 +170,9 @@ async def test_voter_votes_on_after_a_repair_unless_its_record_is_in_doubt(homes
         async with homes.daemon(VOTER):
             await follows(homes, VOTER)
             await awaited("first block", lambda: has_first_block(home))
-        assert "differs from the redo log" in repairs(home)[0]
+            await awaited("release of the old store", (home.store / LAST).exists)
+        (repair,) = repairs(home)
+        assert "differs from the redo log" in repair
         assert SILENCE not in voting_record(home)
 
         flip_bit(home.redo, max(voting_record(home).values(), key=len), dice)
