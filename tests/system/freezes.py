@@ -61,6 +61,11 @@ class PictureWatch:
             since = max(since, end)
         return total
 
+    def net_recoveries(self) -> list[float]:
+        """Return the recoveries without the halts and the further stalls that fell into them."""
+        pairs = zip(self.stalls, self.recoveries, strict=False)
+        return [seconds - self.held_up_s(end, end + seconds) for (_, end), seconds in pairs]
+
     async def run_counter(self, display: str) -> None:
         width, height = BITS * SQUARE, 2 * SQUARE
         with closing(open_display(display)) as connection:

@@ -99,7 +99,8 @@ class Workday:
             f"{self.broken['closed']} circuits closed and {self.broken['frozen']} frozen; "
             f"{len(self.watch.halts)} halts, {self.losses} reported losses; "
             f"{len(stalls)} stalls of {sum(stalls):.0f} s in all (longest {max(stalls, default=0):.1f} s), "
-            f"picture back after {statistics.median(recoveries):.1f} s (median), {max(recoveries):.1f} s (worst)"
+            f"picture back after {statistics.median(recoveries):.1f} s (median), {max(recoveries):.1f} s (worst), "
+            f"{max(self.watch.net_recoveries(), default=0):.1f} s (worst, less halts and further stalls)"
         )
 
     def summary(self) -> str:
