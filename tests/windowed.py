@@ -4,13 +4,14 @@ page.
 
 import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from typing import Any
 
 import trio
 
 from pipeline.sources.desktop import virtual_display
+from pipeline.sources.x11.display import open_display
 from tests.browser import BY_ID, Browser, driven, firefox
 from tests.system.waiting import awaited
 from tests.system.windows import window_manager
@@ -23,6 +24,13 @@ REAL_FOCUS = {"focusmanager.testmode": False}
 async def xdotool(display: str, *words: object) -> str:
     command = ["env", f"DISPLAY={display}", "LC_ALL=C.UTF-8", "xdotool", *map(str, words)]
     return (await trio.run_process(command, capture_stdout=True)).stdout.decode().strip()
+
+
+def set_key_repeat(display: str, *, is_on: bool) -> None:
+    """xdotool presses and releases in separate writes, so on a busy machine it can hold a key until that repeats."""
+    with closing(open_display(display)) as connection:
+        connection.change_keyboard_control(auto_repeat_mode=int(is_on))
+        connection.sync()
 
 
 @dataclass(frozen=True)
@@ -69,12 +77,12 @@ class Window:
         await awaited(f"pointer on {selector}", point_at_it)
         await self.xdotool("click", 1)
 
-    async def continue_input(self) -> str:
-        """Wait until the viewer reports lost input, press Continue, and return the report."""
-        report = await self.until("$('continue').getAttribute('aria-disabled') === 'false' && $('loss').innerText")
+    async def continue_input(self, report: str) -> None:
+        """Wait until the viewer reports lost input with these words, and press Continue."""
+        await self.until(f"$('loss').innerText.includes({json.dumps(report)})")
+        await self.until("$('continue').getAttribute('aria-disabled') === 'false'")
         await self.click("#continue")
         await self.until("$('loss').hidden")
-        return str(report)
 
 
 @asynccontextmanager
@@ -85,4 +93,5 @@ async def windowed(kind: str, settings: Mapping[str, object] | None = None) -> A
         window_manager(display),
         firefox(display, settings) if kind == "firefox" else driven(kind, display) as page,
     ):
+        set_key_repeat(display, is_on=False)
         yield Window(page, display)

@@ -15,7 +15,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.monitors import Monitor
 from tests.system.link_guest import LIVE, visiting
 from tests.system.waiting import awaited, within
-from tests.windowed import xdotool
+from tests.windowed import set_key_repeat, xdotool
 
 pytestmark = pytest.mark.system
 CLICK = [["b", 1, True, ""], ["b", 1, False, ""]]
@@ -169,6 +169,7 @@ async def check_taps(phone):
     await phone.touch(("Start", 0, (100, 350)), ("Move", 150, (200, 350)), ("Cancel", 20))
     await phone.window.until("lucid.inputLoss?.drags && $('continue').ariaDisabled === 'false'")
     await phone.tap("#continue")
+    await phone.window.until("$('loss').hidden")
     await phone.expect(CLICK[0])
 
 
@@ -198,11 +199,13 @@ async def check_two_fingers(phone):
 async def check_keys_and_composition(phone):
     await phone.tap("#type")
     await phone.tap("#keys")
+    await phone.window.until("document.querySelector('[data-modifier=c]').checkVisibility()")
     for width, height, room in ((844, 200, 110), (390, 400, 300)):  # what an on-screen keyboard leaves
         await phone.resize(width, height)
         assert (await phone.box("#stage"))["height"] >= room
     await phone.compose("ls")
     await phone.tap("[data-modifier=c]")
+    await phone.window.until("document.querySelector('[data-modifier=c]').ariaPressed === 'true'")
     await phone.window.until("document.activeElement === $('text')")
     await phone.compose("c")
     await phone.window.until("!document.querySelector('[data-modifier][aria-pressed=true]')")
@@ -234,6 +237,7 @@ async def test_copy_keys_type_nothing_in_the_terminal_of_a_fresh_desktop(tmp_pat
     terminal = ["openbox", "--startup", f"{TERMINALS[0]} -e sh -c 'cat > {typed}'"]
     async with virtual_display(640, 360) as display, child(["env", f"DISPLAY={display}", *terminal]):
         await awaited("the terminal", typed.exists)
+        set_key_repeat(display, is_on=False)
         await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "xterm", "windowfocus", "--sync")
         await xdotool(display, "key", "ctrl+Insert", "ctrl+shift+c", "x", "Return")
         assert await awaited("a line", typed.read_text) == "x\n"

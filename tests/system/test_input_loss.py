@@ -8,8 +8,8 @@ from PIL import Image
 
 from node.sharing.links.gateway_connections import GatewayConnection
 from tests.system.link_guest import LIVE, STANDARD, visiting
-from tests.system.waiting import within
-from tests.windowed import BROWSERS
+from tests.system.waiting import awaited, within
+from tests.windowed import BROWSERS, set_key_repeat
 
 pytestmark = pytest.mark.system
 PRESS, RELEASE = ["b", 1, True, ""], ["b", 1, False, ""]
@@ -65,7 +65,13 @@ async def expect(guest, *wanted):
 
 async def copy(window, content, kind="UTF8_STRING"):
     command = ["xclip", "-display", window.display, "-selection", "clipboard", "-t", kind]  # exits with the display
+
+    async def is_copied():
+        read = await trio.run_process([*command, "-o"], capture_stdout=True, capture_stderr=True, check=False)
+        return read.stdout == content
+
     await trio.run_process(command, stdin=content)
+    await awaited("copy", is_copied)  # xclip returns before it owns the clipboard
     await window.xdotool("sleep", 0.5)  # browsers are notified asynchronously
 
 
@@ -103,7 +109,11 @@ async def check_only_continue_ends_a_loss(guest):
     await window.click("canvas")
     await window.until("$('loss').innerText.includes('12 keys and 1 click did not arrive')")
     assert "secret" not in await window.until("document.body.innerText + JSON.stringify(lucid.inputLoss)")
-    await window.xdotool("key", "shift+F8", "keydown", "Return", "sleep", 1, "keyup", "Return", "type", "ok")
+    await window.xdotool("key", "shift+F8")
+    set_key_repeat(window.display, is_on=True)
+    await window.xdotool("keydown", "Return", "sleep", 1, "keyup", "Return")
+    set_key_repeat(window.display, is_on=False)
+    await window.xdotool("type", "ok")
     await expect(guest, *keys("ok"))
     assert len(guest.events("input_lost")) == 1
 
@@ -117,7 +127,7 @@ async def check_loss_survives_a_reload(guest):
     await window.page.reload()
     await window.until(LIVE)
     await window.click("canvas")
-    assert "6 keys and 1 click did not arrive" in await window.continue_input()
+    await window.continue_input("6 keys and 1 click did not arrive")
     await window.xdotool("type", "ok")
     await expect(guest, *keys("ok"))
     await window.until("lucid.heldInput === 0")
@@ -143,7 +153,7 @@ async def check_pastes_keep_their_place(guest, network, folder):
 
     await copy(window, b"x" * 200_001)
     await window.xdotool("key", "ctrl+v", "Return")
-    assert "send it as a file.\n1 key and 1 paste did not arrive" in await window.continue_input()
+    await window.continue_input("send it as a file.\n1 key and 1 paste did not arrive")
 
     await copy(window, b"password")
     with network.stalled():
@@ -165,7 +175,7 @@ async def check_minimising_cancels_a_drag(guest):
     await window.xdotool("mouseup", 1)
     await window.until(f"lucid.newest > {hidden_at} + 2000")
     await window.xdotool("windowactivate", "--sync", frame)
-    assert "1 drag did not arrive" in await window.continue_input()
+    await window.continue_input("1 drag did not arrive")
     await window.xdotool("type", "back")
     await expect(guest, *keys("back"))
 

@@ -105,7 +105,7 @@ async def check_pause_blocks_input(window, owner, received):
     await window.xdotool("type", "unrecorded ")
     await typed(owner, "resume")
     await window.until(f"{LIVE} && !lucid.suspended")
-    assert "11 keys did not arrive" in await window.continue_input()
+    await window.continue_input("11 keys did not arrive")
     await window.until(f"{LIVE} && $('banner').hidden")
     await window.xdotool("type", "after")
     await awaited("the keys after the pause", lambda: received.read_text().endswith("after"))

@@ -20,6 +20,7 @@ from node.sharing.host.owner_view import NO_INDICATOR, UNREACHABLE
 from node.sharing.host.portal_consent import WITHHELD
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.input.devices import WINDOW_ONLY
+from node.sharing.input.input_stream import NOTICE_S
 from node.sharing.input.portal_input import NOT_IN_LAYOUT
 from node.sharing.links.link import read_link
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageReader
@@ -63,6 +64,7 @@ class SocketGuest:
 
     async def resume(self) -> None:
         """Continue after a loss as the guest of an older viewer does: see the desktop again, and click it."""
+        await trio.sleep(NOTICE_S)  # an earlier click does not count
         for _ in range(2):
             self.newest.pop(Kind.FRAME, None)
             await awaited("frame", lambda: Kind.FRAME in self.newest)

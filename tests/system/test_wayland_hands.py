@@ -156,7 +156,8 @@ async def test_pastes_wait_for_a_halted_program_and_a_drag_is_cancelled(folder, 
             assert not await paste("late")
         await send(injector, ["m", 300, 300], ["m", 5, 5], CLICK[0], ["m", 300, 300])
         injector.cancel()
-        assert injector.apply(InputEvent("k", (ord("$"), "")), [ord("a")])  # the announced key never follows
+        last, never_sent = InputEvent("k", (ord("$"), "")), [ord("a")]
+        await awaited("applied key", lambda: injector.apply(last, never_sent))
         await awaited("last key", lambda: received.read_text().endswith("$"))
         assert received.read_text().lstrip(".") == "user\npassword\n\x1b[M !!\x1b[M#!!$"
         nursery.cancel_scope.cancel()

@@ -180,14 +180,14 @@ async def test_viewer_stops_after_a_loss_on_a_desktop_that_acknowledges_nothing(
         line.allow("keyboard", "mouse")
         await window.until("!lucid.suspended")
         await window.xdotool("key", "Return")
-        assert "4 keys did not arrive" in await window.continue_input()
+        await window.continue_input("4 keys did not arrive")
         assert await guest.types("one") == "one"
         line.allow("keyboard", "mouse", lost_keys={"total": 1, "reason": "the program is busy"})
-        assert "the program is busy" in await window.continue_input()
+        await window.continue_input("the program is busy")
         assert await guest.types("two") == "two"
         line.send(SharingMessageKind.WELCOME, {"watches": False, "network": "", "received": {"since": 0, "count": 1}})
         line.allow("keyboard", "mouse")
-        assert "the connection was lost" in await window.continue_input()
+        await window.continue_input("the connection was lost")
         assert await guest.types("three") == "three"
 
 
@@ -215,7 +215,7 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         assert await guest.pastes() == [], "an empty clipboard"
         await copies("password")
         await window.xdotool("key", "ctrl+v", "Return")
-        assert "may not paste your own clipboard" in await window.continue_input()
+        await window.continue_input("may not paste your own clipboard")
         assert names_of(await guest.received()) == [], "the desktop's clipboard was not meant"
         assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
         await awaited("request to paste", lambda: guest.line.asked == ["paste"] * 2)
