@@ -8,7 +8,7 @@ the keyboard before it can see the release that closes it.
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -83,8 +83,9 @@ class XKeyboard:
         if any(key.code in self._written for key in keys):
             self._readers.note()
         lingers = ("a" in modifiers or "m" in modifiers) and not held
+        repeats = bool(self._display.get_keyboard_control().global_auto_repeat)
         self._before_write()
-        with self._uninterrupted():
+        with self._uninterrupted(), self._without_repeat() if repeats else nullcontext():
             for key in keys:
                 during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), key.group)
                 with self._only(key.modifiers, keymap, state, during, held, lingers=lingers):
@@ -212,6 +213,15 @@ class XKeyboard:
         if is_changed:
             self._xkb.lock(before)
         self._restored = held
+
+    @contextmanager
+    def _without_repeat(self) -> Iterator[None]:
+        """Keep a server that stalls between a press and its release from repeating the key."""
+        self._display.change_keyboard_control(auto_repeat_mode=X.AutoRepeatModeOff)
+        try:
+            yield
+        finally:
+            self._display.change_keyboard_control(auto_repeat_mode=X.AutoRepeatModeOn)
 
     @contextmanager
     def _uninterrupted(self) -> Iterator[None]:

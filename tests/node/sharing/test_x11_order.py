@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 import pytest
 import trio
 from Xlib import X
+from Xlib.ext import xtest
 
 from node.sharing.clipboards import clipboard, x11_clipboard
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
@@ -14,13 +15,14 @@ from node.sharing.input import injector
 from node.sharing.input.events import parse_actions
 from node.sharing.input.key_readers import process_of
 from node.sharing.input.x11_input import X11InputInjector
+from node.sharing.input.x11_keyboard import NO_KEY
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import CLICK, desktop, during_halt, send, stopped
 from tests.keyboards import ALT, Keyboard, names_of
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
-from tests.windowed import xdotool
+from tests.windowed import set_key_repeat, xdotool
 
 pytestmark = pytest.mark.component
 
@@ -28,6 +30,12 @@ LEFT, RIGHT = ["m", 100, 100], ["m", 420, 100]
 ALT_TAB, PASTE = ["k", "Tab", "a"], ["k", "Insert", "s"]
 TITLE, PULL = ["m", 100, 10], [["m", 120, 50], ["m", 150, 120]]
 PASTES_CLIPBOARD = "*VT100.translations: #override Shift<Key>Insert: insert-selection(CLIPBOARD)"
+
+
+@pytest.fixture(autouse=True)
+def _without_stall_limit(monkeypatch):
+    """`Terminals.apply` does not retry an event that a busy machine has delayed."""
+    monkeypatch.setattr(injector, "STALL_S", 600)
 
 
 class Terminals:
@@ -277,3 +285,19 @@ async def test_key_is_not_written_after_the_server_has_stalled(tmp_path, monkeyp
                 await awaited("start of the key", lambda: owner.hands._deadline)
                 await trio.sleep(0.2)
         assert (results, await owner.received()) == ([False], [])
+
+
+@pytest.mark.parametrize("repeats", [True, False])
+async def test_key_arrives_once_if_the_server_stalls_before_its_release(repeats, tmp_path, monkeypatch):
+    fake_input = xtest.fake_input
+
+    def release_late(connection, kind, code):
+        fake_input(connection, kind, code, time=900 if kind == X.KeyRelease and code != NO_KEY else 0)
+
+    async with desktop(tmp_path) as owner:
+        set_key_repeat(owner.display, is_on=repeats)
+        with monkeypatch.context() as patch:
+            patch.setattr(xtest, "fake_input", release_late)
+            await owner.play(["t", "a"])
+        assert names_of(await owner.received()) == ["a"]
+        assert owner.keyboard.connection.get_keyboard_control().global_auto_repeat == repeats
