@@ -8,13 +8,13 @@ from itertools import count
 import pytest
 import trio
 
-from node.sharing.connections.guest_input import DISCONNECTED, NOT_PASTED
+from node.sharing.connections.guest_input import DISCONNECTED, NOT_PASTED, STREAM_CHARACTERS_MAX
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import CONFIRMING, INPUT, PAUSED
 from node.sharing.connections.guests import Guest
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.input import input_queue, input_stream
-from node.sharing.input.events import DesktopState
+from node.sharing.input.events import BUTTONS_MAX, COORDINATE_MAX, STEPS_MAX, DesktopState
 from node.sharing.input.rdp_gate import Presses, RdpGate
 from node.sharing.protocol import BadMessageError, SharingMessage
 from node.sharing.protocol import SharingMessageKind as Kind
@@ -230,6 +230,28 @@ async def test_malformed_entry_is_refused(fields, autojump_clock):
             await viewer.send(fields)
 
 
+async def test_overlong_stream_name_is_refused(autojump_clock):
+    async with visit() as (_, viewer):
+        await viewer.send({"stream": "s" * STREAM_CHARACTERS_MAX})
+        with pytest.raises(BadMessageError):
+            await viewer.send({"stream": "s" * (STREAM_CHARACTERS_MAX + 1)})
+
+
+@pytest.mark.parametrize(
+    ("action", "applied"),
+    [
+        (["m", COORDINATE_MAX + 1, -1], [["m", COORDINATE_MAX, 0]]),
+        (["w", STEPS_MAX + 1, -STEPS_MAX - 1], [["w", STEPS_MAX, -STEPS_MAX]]),
+        (["b", BUTTONS_MAX, True, ""], [["b", BUTTONS_MAX, True, ""]]),
+        (["b", BUTTONS_MAX + 1, True, ""], []),
+    ],
+)
+async def test_mouse_input_stays_within_its_limits(action, applied, autojump_clock):
+    async with visit() as (stage, viewer):
+        await viewer.do(action)
+        assert stage.devices.done == applied
+
+
 async def test_paste_that_is_not_fetched_is_not_overwritten(autojump_clock):
     async def never():
         return False
@@ -263,8 +285,15 @@ async def test_slow_link_types_ahead_into_a_slow_dialog_after_a_long_rest(monkey
         assert stage.typed == "name"
 
 
-@pytest.mark.parametrize(("seconds", "is_refused", "typed"), [(60, False, "\n"), (121, False, ""), (1, True, "")])
-async def test_keys_wait_for_a_pasted_upload(seconds, is_refused, typed, autojump_clock):
+@pytest.mark.parametrize(
+    ("seconds", "is_refused", "reason"),
+    [
+        (input_queue.UPLOAD_AGE_MAX_S - 1, False, None),
+        (input_queue.UPLOAD_AGE_MAX_S + 1, False, input_queue.TOO_OLD),
+        (1, True, input_queue.NOT_ON_CLIPBOARD),
+    ],
+)
+async def test_keys_wait_for_a_pasted_upload(seconds, is_refused, reason, autojump_clock):
     async with visit() as (stage, viewer):
         await viewer.do()
         entries = viewer.make(["u", True], ["k", "v", "c"]), viewer.make(["t", "\n"])
@@ -272,7 +301,7 @@ async def test_keys_wait_for_a_pasted_upload(seconds, is_refused, typed, autojum
         if is_refused:
             stage.desktop.input.refuse_upload(viewer.guest.node)
         await viewer.send(*entries)
-        assert stage.typed == typed
+        assert (stage.typed, viewer.lost) == ("" if reason else "\n", reason)
 
 
 @pytest.mark.parametrize("stall", [8, 25])
