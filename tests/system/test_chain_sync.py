@@ -1,19 +1,25 @@
 """New, returning and repaired nodes fetch a checkpoint from real daemons, and refuse one of another history."""
 
+import json
 import shutil
+import signal
 import tempfile
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.chain.execution import index
-from node.joining.link import JoinLink
+from node.home.data_directory import Home
+from node.joining.link import JoinLink, read_link
 from node.joining.sync.trusted_block import write_trusted_block
 from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.network_file import Timing
 from node.store.chainrows import read_rows
+from tests.released.archives import check_out_program
+from tests.reservations import free_port
 from tests.system.crash import answer, lucid
-from tests.system.homes import typed
+from tests.system.homes import Homes, typed
 from tests.system.old_network import OldNetwork
 from tests.system.waiting import awaited
 
@@ -52,21 +58,33 @@ def history_of(folder, height):
         return [name and (rows.get(index.payload_key(name)), rows.get(index.receipts_key(name))) for name in names]
 
 
-async def test_new_returning_and_repaired_nodes_fetch_a_checkpoint_and_the_blocks_that_they_need(network):
+async def test_new_node_fetches_a_checkpoint_and_the_blocks_that_it_needs(network):
+    await network.create(4 * 17, TIMING)
+    founder = await network.write_chain(0, replayable_from=20)  # so that no replay can overtake a slow checkpoint
+    height = founder.final.height
+    whole = history_of(network.path(0), height)
+    new = network.path(1)
+    async with network.daemon(0):
+        await network.init(1)
+        await network.reaches(0, founder)
+        await invite(network, 1, 0, founder.final)
+        async with network.daemon(1):
+            await network.reaches(1, founder)
+            assert history_of(new, 20) == [None] * 19
+            assert (await typed(new, "sessions", "--chain"))["begins_block"] > 20
+            assert "begins_block" not in await typed(new, "governance", "list")
+    assert history_of(new, height) == whole
+    assert not any("part.failed" in network.log(number) for number in range(2))
+
+
+@pytest.mark.long
+async def test_returning_and_repaired_nodes_fetch_a_checkpoint_and_the_blocks_that_they_had(network):
     await network.create(SLOTS, TIMING)
     founder = await network.write_chain(0)
     height = founder.final.height
     whole = history_of(network.path(0), height)
     async with network.daemon(0):
         await network.reaches(0, founder)
-        new = await network.add(1, NEAR)
-        await invite(network, 1, 0, founder.final)
-        async with network.daemon(1):
-            await network.reaches(1, founder)
-            assert history_of(new.path, 100) == [None] * 99
-            await typed(new.path, "governance", "list")
-            assert history_of(new.path, height) == whole
-
         returning = await network.add(2, NEAR)
         write_trusted_block(returning, network.terms.network, (await network.write_chain(2, slots=50)).final)
         for installed in (1, 2):
@@ -77,9 +95,10 @@ async def test_new_returning_and_repaired_nodes_fetch_a_checkpoint_and_the_block
                 await network.reaches(2, founder)
                 await awaited("older blocks", lambda: history_of(returning.path, height) == whole)
             shutil.rmtree(returning.chain)
-    assert not any("part.failed" in network.log(number) for number in range(3))
+    assert not any("part.failed" in network.log(number) for number in (0, 2))
 
 
+@pytest.mark.long
 async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(network):
     await network.create(SLOTS, TIMING, servers=2)
     honest = await network.write_chain(0)
@@ -103,3 +122,48 @@ async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(net
         async with network.daemon(2):
             await stuck(network, 2, "its own last final block")
     assert network.log(2).count("checkpoint.installed") == 1
+
+
+@pytest.mark.long
+async def test_network_with_release_0_4_0_is_joined_by_replay_in_both_directions_and_finalises(network):
+    released = check_out_program("38064ca7", network.folder / "release")
+    homes = Homes(network.folder, programs=dict.fromkeys((0, 1, 3), released), patience_s=600)
+    file = str(network.folder / "file")
+
+    async def run(number, *words):
+        if number not in homes.programs:
+            return await typed(homes.path(number), *words)
+        done = await trio.run_process([*released, "--home", homes.path(number), "--json", *words], capture_stdout=True)
+        return json.loads(done.stdout.splitlines()[-1])
+
+    async def finalise(number):
+        epoch = (await homes.until(number, bool))[-1]["hour"]
+        await homes.until(number, lambda status: status["chain"]["final_hour"] > epoch)
+
+    for number in range(4):
+        await run(number, "init", "--insecure-plaintext-keys", "--quota-gb", "1")
+        chain = "" if number in homes.programs else "[chain]\nreplay_max = 10\n"
+        listen = f'listen = "127.0.0.1:{free_port()}"'
+        homes.set(number, f'[network]\ntransport = "loopback"\n{listen}\n[web]\nlisten = ""\n{chain}')
+    founders = [(homes.path(number) / "node-id").read_text().strip() for number in range(3)]
+    timing = [f"--set={setting}" for setting in ("slot_s=3", "hour_slots=3", "rank_ms=200", "vote_ms=1900")]
+    create = ("network", "create", "club", "--mode", "devnet", "--transport", "loopback", "--out", file)
+    await run(0, *create, *timing, "--founder", *founders)
+    await run(1, "network", "join", file)
+    async with homes.daemon(0), homes.daemon(1) as second:
+        await homes.until(0, lambda status: status["chain"]["final_hour"] >= 6)
+        await run(2, "network", "join", (await run(0, "network", "invite"))["invitation"])
+        async with homes.daemon(2):
+            await finalise(2)
+            assert "checkpoint.fetching" not in network.log(2)
+            await awaited("trusted block", Home(homes.path(2)).trusted_block.exists)
+            invitation = (await run(2, "network", "invite"))["invitation"]
+            assert read_link(invitation).final is not None
+            await run(3, "network", "join", invitation)
+            await homes.until(2, lambda status: status["chain"]["finality"]["is_voter"])
+            second.signal(signal.SIGTERM)  # finality now takes the votes of both releases
+            await second.wait()
+            async with homes.daemon(3):
+                for number in (3, 2, 0):
+                    await finalise(number)
+    assert not any("part.failed" in network.log(number) for number in range(4))
