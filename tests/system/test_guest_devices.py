@@ -150,7 +150,8 @@ async def check_monitor_choice(mac):
 
 async def test_mac_with_a_dense_screen(tmp_path):
     async with emulated(tmp_path, "MacIntel") as mac:
-        await mac.page.devtools("Browser.grantPermissions", permissions=["clipboardSanitizedWrite"])
+        permissions = ["clipboardSanitizedWrite", "clipboardReadWrite"]  # the first needs a click within five seconds
+        await mac.page.devtools("Browser.grantPermissions", permissions=permissions)
         await check_command_key(mac)
         await check_monitor_choice(mac)
         await check_sharpness(mac)
