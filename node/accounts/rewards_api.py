@@ -81,8 +81,14 @@ class RewardsApi:
             return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
         first = max(first, begins)
         last = min(height, first + PAGE_BLOCKS - 1)
+        try:
+            rewards = await self._read_rewards(first, last)
+        except UnavailableError:
+            if await self._bisect(height, self._has_block) <= begins:
+                raise
+            return await self._rewards(request)  # the blocks have just been pruned, and are in the archive
         return {
-            "rewards": await self._read_rewards(first, last),
+            "rewards": rewards,
             "next": last + 1 if last < height else None,
             "height": height,
             "begins": known_from,

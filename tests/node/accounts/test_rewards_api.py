@@ -101,7 +101,14 @@ async def test_gap_after_the_archive_is_reported_until_its_blocks_are_fetched(tm
 
     await rewards.archive(0, 4)
     gap = {key: hall.evm.node(key) for key in map(number_key, range(1, 6))}
-    hall.evm._rows.commit(dict.fromkeys(gap).items())
+    read_rewards = rewards._read_rewards
+
+    async def lose_blocks_then_read(first, last):
+        rewards._read_rewards = read_rewards
+        hall.evm._rows.commit(dict.fromkeys(gap).items())
+        return await read_rewards(first, last)
+
+    rewards._read_rewards = lose_blocks_then_read
     assert await first_page() == (6, [3])
     await rewards.archive(0, 7)
     assert await first_page() == (6, [3])
