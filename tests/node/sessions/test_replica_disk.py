@@ -285,6 +285,7 @@ def test_interrupted_move_keeps_serving_and_deleting(world, usb, steps):
 
 @pytest.mark.parametrize(("steps", "is_abandoned"), [(9, False), (9, True), (10, False)])
 def test_move_keeps_the_intact_copy_when_the_one_in_use_decays(world, usb, steps, is_abandoned):
+    world.kill(OWNER)
     list(islice(move_replicas(world.disk, str(usb)), steps))
     max(map(world.file, world.chunks)).write_bytes(b"")
     world.perform(world.upkeep.compare)
