@@ -283,6 +283,7 @@ class Chaos:
             for folder in self.disk_faults.disks[number].folder.glob("??"):
                 shutil.rmtree(folder)
         self.promises.disk_lost(number)
+        self.disk_faults.disk_lost(number)
         secrets = open_vault(vault, None)
         opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
         await trio.to_thread.run_sync(

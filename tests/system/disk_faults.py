@@ -65,6 +65,7 @@ class DiskFaults:
         self._net, self._homes, self._promises, self._report = net, net.homes, net.promises, report
         self.disks = dict[int, RemovableDisk]()
         self._deleted = list[tuple[int, Placement]]()
+        self._forgotten = set[bytes]()
         self._damaged_sessions = set[str]()
         self._damage_counts = Counter[int]()
         self.faults: Final[dict[str, Callable[[int], Awaitable[None]]]] = {
@@ -79,6 +80,10 @@ class DiskFaults:
     def repairs(self) -> int:
         """Return how often the nodes have repaired their data."""
         return sum(log.read_text().count("data.repaired") for log in self._homes.folder.glob("log*"))
+
+    def disk_lost(self, number: int) -> None:
+        """Note that a node no longer knows which of its deletions were confirmed. Backups do not hold that."""
+        self._forgotten |= {placement.chunk for owner, placement in self._deleted if owner == number}
 
     # Faults
 
@@ -167,6 +172,8 @@ class DiskFaults:
         return [file for folder in folders for name in placement.roots if (file := replica_path(folder, name)).exists()]
 
     def _is_confirmed(self, owner: int, placement: Placement) -> bool:
+        if placement.chunk in self._forgotten:
+            return not self._files(placement)
         with read_only(self._homes.path(owner) / "store") as reader:
             return reader.get(CUSTODIES, ("gone", placement.chunk)) is not None
 
