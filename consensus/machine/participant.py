@@ -232,6 +232,8 @@ class ConsensusParticipant:
         """Process one batch of empty epochs. The node performs no duties until it has caught up."""
         if not self.is_behind:
             return []
+        if self._executing:  # during a replay, each new head would discard the result
+            return [Wake(("approach",), Millis(now + self.params.slot_ms // 4))]
         self._known.approach(self.head(), self._slot)
         return [Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
 

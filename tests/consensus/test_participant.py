@@ -524,6 +524,11 @@ def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.M
         on_time = Wake(("slot", slot + 1), me.start_of(slot + 1))
         again = Wake(("approach",), Millis(cluster.now + EMPTY_PAUSE_MS))
         assert me.wake(cluster.now, ("slot", slot)) == [on_time, again]
+        with monkeypatch.context() as replaying:
+            replaying.setattr(me, "_executing", {1: None})
+            rolled.clear()
+            assert me.wake(cluster.now, ("approach",)) == [Wake(("approach",), Millis(cluster.now + SLOT // 4))]
+            assert not rolled, "the head is about to change"
         steps = 0
         while me.is_behind:
             assert len(rolled) <= 2 * EMPTY_EPOCHS + 9
