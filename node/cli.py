@@ -64,7 +64,7 @@ COMMANDS: Final = {
         ("pair", "share your keys with another device of yours", "storage.pair"),
         ("backup", "create and manage encrypted backups", "storage.backup"),
         ("restore", "fetch your sessions from the network's storage nodes", "storage.restore"),
-        ("store", "move the record store between local disk and MongoDB", "storage.store"),
+        ("store", "manage where the records and replicas are stored", "storage.store"),
     ),
     "running a node": (
         ("network", "create, inspect or join a network", "operation.network"),

@@ -44,5 +44,7 @@ def traffic_lines(traffic: TrafficStatus) -> Iterator[str]:
         f"           expected per month in this network: {size(traffic['expected'])} in and out, "
         f"{size(traffic['expected_when_full'])} once the offered space is full"
     )
+    if rate := traffic.get("replica_mbit_per_s"):
+        yield f"           replicas are limited to {rate} Mbit/s in each direction"
     if traffic["shedding"] in SHEDDING:
         yield f"           {SHEDDING[traffic['shedding']]}"

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar, overload
 from node.console import shell_word
 from node.control.declaration import DaemonCall
 from node.exits import CommandError, NotFoundError, UnavailableError, error_from_json
+from node.files.file_lock import is_in_use
 from node.home.data_directory import Home
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
@@ -39,6 +40,10 @@ responds within milliseconds; the margin is for busy machines.
 
 class NoDaemonError(UnavailableError):
     """No daemon is running for this data directory."""
+
+
+class NotListeningError(NoDaemonError):
+    """The node's process is running, but has no daemon at the moment."""
 
 
 class DaemonUnresponsiveError(UnavailableError):
@@ -85,6 +90,11 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
             sock.connect(path)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
         sock.close()
+        if has_process(home):
+            raise NotListeningError(
+                f"the node of {home} is starting, which may include a repair or installing a checkpoint: "
+                "try again shortly, or see its log"
+            ) from None
         raise NoDaemonError(f"no daemon is running for {home}: {start_hint(Home(home))}") from None
     except PermissionError as error:
         sock.close()
@@ -95,6 +105,11 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
         sock.close()
         raise TimeoutError("the daemon is not accepting connections") from error
     return sock
+
+
+def has_process(home: Path) -> bool:
+    """Return whether `run` is using this data directory, even if it does not listen. Releases up to 0.4.0 never say."""
+    return is_in_use(Home(home).store / "crash")
 
 
 def answers(home: Path) -> bool:

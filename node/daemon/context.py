@@ -97,6 +97,8 @@ class DaemonContext:
         """Returns whether the node has caught up, and has all the chain data that it needs."""
         self.checkpoint_accepted = trio.Event()
         """Set when the next daemon has to install a fetched checkpoint."""
+        self.on_checkpoint_installed: Callable[[], None] = lambda: None
+        """Called before the start, if this daemon begins at a fetched checkpoint."""
         self.tron = tron_of(opened.home, opened.config, terms)
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory

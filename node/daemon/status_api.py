@@ -42,6 +42,7 @@ from node.sessions.calls import (
     ChainSessionsArguments,
 )
 from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, anchored_session_json
+from node.sessions.open_home import OpenHome
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
 class DaemonView(Protocol):
     """The parts of the daemon that the status handlers read."""
 
+    opened: OpenHome
     me: NodeId
     network: Network
     terms: NetworkTerms
@@ -228,6 +230,7 @@ def _traffic(daemon: DaemonView) -> calls.TrafficStatus:
         "expected": daemon.expected_traffic(daemon.peer.replicate.inventory.totals.held_bytes)[0],
         "expected_when_full": daemon.expected_traffic(daemon.capacity)[0],
         "shedding": daemon.traffic.shedding.name.lower(),
+        "replica_mbit_per_s": daemon.opened.config.replica_mbit_per_s,
     }
 
 

@@ -141,7 +141,7 @@ async def build(
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""
-    await install_fetched(opened.home, opened.store, log)
+    is_installed = await install_fetched(opened.home, opened.store, log)
     rows = await load(opened.store, TABLES)
     followed = StoredChain(rows, opened.store.peek).followed_terms(terms)
     if followed != terms:
@@ -152,4 +152,7 @@ async def build(
         )
     now = wall_ms()
     followed = await trio.to_thread.run_sync(apply_stages, opened.home.payrolls, followed, now)
-    return Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)
+    daemon = Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)
+    if is_installed:
+        daemon.on_checkpoint_installed()
+    return daemon

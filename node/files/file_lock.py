@@ -1,4 +1,4 @@
-"""Exclusive file locks between processes. The kernel releases a lock however its process ends.
+"""File locks between processes. The kernel releases a lock however its process ends.
 
 Programs of different versions share a data directory, so the file and the kind of each lock must never change.
 `fcntl` is imported late because it is Unix only, and `verify` imports this module on every system.
@@ -6,6 +6,7 @@ Programs of different versions share a data directory, so the file and the kind 
 
 import errno
 import os
+import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -64,3 +65,27 @@ def try_lock_first_byte(descriptor: int) -> bool:
             return False
         raise
     return True
+
+
+def mark_in_use(descriptor: int) -> None:
+    """Make `is_in_use` true until this readable file is closed. It excludes no other process. Raises OSError."""
+    import fcntl
+
+    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _whole_file(fcntl.F_RDLCK))
+
+
+def is_in_use(path: Path) -> bool:
+    """Return whether a process is known to have marked a file. Asking takes no lock, so it disturbs nobody."""
+    try:
+        with path.open("rb") as file:
+            import fcntl
+
+            holder = fcntl.fcntl(file, fcntl.F_OFD_GETLK, _whole_file(fcntl.F_WRLCK))
+    except (OSError, ImportError, AttributeError):  # only Linux has these locks
+        return False
+    return struct.unpack_from("h", holder) != (fcntl.F_UNLCK,)
+
+
+def _whole_file(lock_type: int) -> bytes:
+    """Return a `struct flock` whose other fields are zero."""
+    return struct.pack("h30x", lock_type)

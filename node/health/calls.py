@@ -109,6 +109,7 @@ class TrafficStatus(TypedDict):
     expected: Annotated[int, "The estimate for a month in both directions, with the replicas stored now."]
     expected_when_full: Annotated[int, "The same estimate once the offered disk space is full."]
     shedding: Annotated[str, "`none`; `intake` if no replicas are accepted; `proofs` if the limit is used up."]
+    replica_mbit_per_s: NotRequired[Annotated[int, "The bandwidth limit for replicas in Mbit/s, or 0 for none."]]
 
 
 class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):

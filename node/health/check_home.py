@@ -19,12 +19,11 @@ from node.backup.last_run import (
     overdue_warning,
 )
 from node.console import format_count, shell_word, size
-from node.control.client import answers
+from node.control.client import answers, has_process
 from node.exits import CommandError, reason
-from node.files.failures import load_failures
 from node.files.state_file import DamageScan, OnDamage
 from node.health.history import HISTORY
-from node.health.status import count_overdue, describe_overdue, newest_rows, protection_status
+from node.health.status import count_overdue, describe_overdue, failed_work, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
 from node.sessions.backup_receipts import describe_deleted_elsewhere, load_receipts
@@ -37,7 +36,7 @@ from node.sessions.records import HOLDS, newest, sessions_in
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store import redofile
 from node.store.compaction import should_compact
-from node.store.integrity import RECOVER_HINT, REDO, is_behind
+from node.store.integrity import RECOVER_HINT, REDO, is_behind, is_readable
 from node.store.reading import StoreDamagedError, has_store, read_only
 from node.store.repair_history import describe_failing_disk
 from node.wallet.passphrases import VAULT_FROM_BACKUP
@@ -97,7 +96,7 @@ def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]
 
 def check_failures(home: Home) -> Iterator[Finding]:
     """Report the background work whose last attempt failed."""
-    for activity, message in load_failures(home.path).items():
+    for activity, message in failed_work(home).items():
         if activity == DISK_FAILURE:
             yield Finding("replicas.disk", message)
         else:
@@ -209,6 +208,21 @@ def all_records(home: Home) -> Iterator[Finding]:
         yield Finding("store.damaged", describe_store_error(home.store, error), stops=True)
     else:
         yield from records_and_redo_log(home)
+    yield from check_chain_database(home)
+
+
+def check_chain_database(home: Home) -> Iterator[Finding]:
+    """Read every row of a stopped node's chain database. A running node checks the rows that it reads."""
+
+    def is_stopped() -> bool:
+        with suppress(CommandError):  # reported by the check of the daemon
+            return not has_process(home.path) and not answers(home.path)
+        return False
+
+    # The reader takes no lock, so its failure means nothing if the node has started meanwhile.
+    if is_stopped() and not is_readable(home.chain) and is_stopped():
+        remedy = "start the node, which rebuilds it as soon as it reads the damaged part"
+        yield Finding("chain.damaged", f"the chain database in {home.chain} is damaged: {remedy}")
 
 
 def _lacks_recent_chunks(home: Home) -> bool:

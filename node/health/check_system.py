@@ -135,7 +135,9 @@ def _replica_disk(home: Home, offered: int) -> Iterator[Finding]:
 
 
 def check_disk_errors(
-    folder: Path, system: Path = Path("/sys"), rescue: str = "back up to another disk with `lucid-node backup --chunks`"
+    folder: Path,
+    system: Path = Path("/sys"),
+    rescue: str = "back up to another disk with `lucid-node backup --chunks --to DIR`",
 ) -> Iterator[Finding]:
     """Check ext4's error counter, which rises when an SD card wears out, for example."""
     device = folder.stat().st_dev

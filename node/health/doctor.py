@@ -6,7 +6,15 @@ from contextlib import suppress
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
 from node.console import size
-from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, peer_pid
+from node.control.client import (
+    PATIENCE_S,
+    DaemonStartingError,
+    NoDaemonError,
+    NotListeningError,
+    ask,
+    connect,
+    peer_pid,
+)
 from node.exits import CommandError, reason
 from node.files.state_file import DamagedFileError
 from node.health import check_exposure, check_network, check_system
@@ -77,6 +85,9 @@ def check_daemon(home: Home) -> Iterator[Finding]:
     try:
         status = ask(home.path, STATUS, patience_s=PATIENCE_S)
         pid = _daemon_pid(home)
+    except NotListeningError as error:
+        yield Finding("daemon.starting", str(error))
+        return
     except NoDaemonError as error:
         yield Finding("daemon.absent", str(error))
         return

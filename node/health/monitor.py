@@ -350,7 +350,7 @@ def check_replicas_owed(status: RunningStatus, now: Millis, *, backs_up_chunks: 
             "replicas.owed",
             f"{chunks}, {oldest}: each needs {format_count(status.get('copies_wanted', REPLICAS), 'copy', 'copies')}, "
             "but a storage node is offline, has too little space or may not store them; "
-            "run `lucid-node backup --chunks` to protect them meanwhile",
+            "run `lucid-node backup --chunks --to DIR` to protect them meanwhile",
         )
     elif not backs_up_chunks:
         yield Finding(

@@ -20,7 +20,14 @@ from node.backup.last_run import (
     overdue_warning,
 )
 from node.console import format_count
-from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, answers, ask
+from node.control.client import (
+    DaemonStartingError,
+    DaemonUnresponsiveError,
+    NoDaemonError,
+    NotListeningError,
+    answers,
+    ask,
+)
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
@@ -42,6 +49,7 @@ from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
 from node.sessions.replicas.replication_status import ReplicationTally, read_totals
 from node.sessions.storage.disk_budget import budgeted_replicas
+from node.sessions.storage.replica_disk import DISK_FAILURE, find_missing_disk
 from node.sessions.storage.tiers import chunks_of
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
@@ -158,7 +166,7 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
             "frozen"
             if isinstance(error, DaemonUnresponsiveError)
             else "starting"
-            if isinstance(error, DaemonStartingError)
+            if isinstance(error, DaemonStartingError | NotListeningError)
             else "absent"
         )
         stopped: StoppedStatus = {
@@ -334,9 +342,17 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         "payouts_due": read_due(home.payrolls, wall_ms()),
         "backup": backup_summary(home),
         "damage": load_failed_checks(home.backups).get(SCRUB),
-        "failed_work": load_failures(home.path),
+        "failed_work": failed_work(home),
         "alerts": [*load_health_state(home).firing],
     }
+
+
+def failed_work(home: Home) -> dict[str, str]:
+    """Return the reported failures, and a missing replica disk that no daemon has reported yet."""
+    failures = load_failures(home.path)
+    if DISK_FAILURE not in failures and os.path.exists(home.network) and (problem := find_missing_disk(home)):
+        failures[DISK_FAILURE] = problem
+    return failures
 
 
 def _ledger_status(home: Home) -> _LedgerStatus:

@@ -40,8 +40,11 @@ def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
 def describe_store_error(store: Path, error: OSError | MalformedError | StoreDamagedError) -> str:
     """Return why the records cannot be read, with the remedy."""
     if isinstance(error, OSError):
-        return f"{error.strerror or error}: {store_remedy(error.errno, store)}"
-    return f"the records in {store} are damaged ({error}): {RECOVER_HINT}"
+        cause, remedy = str(error.strerror or error), store_remedy(error.errno, store)
+    else:
+        cause, remedy = f"the records in {store} are damaged ({error})", RECOVER_HINT
+    alternative = ", and a node that you start repairs damage by itself" if remedy == RECOVER_HINT else ""
+    return f"{cause}: {remedy}{alternative}"
 
 
 def is_outdated(paths: RecordPaths, reader: Reader) -> bool:

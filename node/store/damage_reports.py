@@ -14,6 +14,8 @@ from typing import Final
 
 import lmdb
 
+from node.files.file_lock import mark_in_use
+
 CRASH: Final = "crash"
 """A file in a database's directory. It is empty until a fatal signal ends the owner, and then has its stack."""
 CRASHED: Final = "LMDB crashed on it"
@@ -67,10 +69,11 @@ def recording_crashes(folder: Path) -> Iterator[None]:
     with ExitStack() as stack:
         with suppress(OSError):  # opening the database reports an unusable directory
             folder.mkdir(mode=0o700, exist_ok=True)
-            descriptor = os.open(folder / CRASH, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+            descriptor = os.open(folder / CRASH, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
             stack.callback(os.close, descriptor)
             faulthandler.enable(descriptor, all_threads=False)
             stack.callback(faulthandler.disable)
+            mark_in_use(descriptor)  # shows node/control/client that the node runs, even without a socket
         yield
 
 

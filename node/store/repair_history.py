@@ -44,5 +44,5 @@ def describe_failing_disk(root: Path, now: int) -> str | None:
         return None
     return (
         f"data in {root} was damaged {count} times in {REMEMBERED_DAYS} days, so its disk is probably failing: "
-        "back up to another disk with `lucid-node backup --chunks`, then replace this disk"
+        "back up to another disk with `lucid-node backup --chunks --to DIR`, then replace this disk"
     )

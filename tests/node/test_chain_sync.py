@@ -100,6 +100,7 @@ def newcomer(folder, handler):
     """Return the syncer of a node at the genesis in slot 10,000, its chain, and the handlers of its events."""
     participant = Mock(params=MAINNET, slot_at=lambda _: 10_000, start_of=int, is_syncing=True)
     participant.head().slot = participant.final.hour = participant.finalised.past.height = 0
+    participant.head().height = 0
     participant.spec.network = bytes(32)
     chain = Mock(participant=participant, replay_max=5_000, lacks_state=False)
     events = {}
@@ -223,3 +224,39 @@ async def test_fork_before_the_invitations_block_is_named_and_skipped(tmp_path, 
     offer = CheckpointOffer(100, 3_000, 1, PEER)
     await trio.sleep(60)
     assert syncer._fetch.call_args.args[:2] == (PEER, offer)
+
+
+@pytest.mark.parametrize(
+    ("state", "replays"),
+    [
+        ("behind", False),
+        ("overtaken", True),
+        ("installed", True),
+        ("installed, cut off", False),
+        ("installed, caught up", False),
+        ("no state", False),
+        ("installed, no state", True),
+        ("installed, no state, no blocks", False),
+    ],
+)
+async def test_checkpoint_is_fetched_only_if_it_helps(tmp_path, autojump_clock, monkeypatch, state, replays):
+    syncer, chain, events = newcomer(tmp_path, None)
+
+    async def ask(_swarm, _peer, request, _kind):
+        if request.wanted is Wanted.POSITION:
+            return TrustedBlock(330, 9_900, PEER, PEER)
+        if state == "overtaken":
+            chain.participant.head().height = 9_800
+        return CheckpointOffer(324, 9_720, 1, PEER)
+
+    monkeypatch.setattr("node.joining.sync.syncer.ask_peer", ask)
+    syncer._fetch = AsyncMock(return_value=WorkerOutcome.DONE)
+    chain.lacks_state, chain.can_rebuild = "no state" in state, "no blocks" not in state
+    if "installed" in state:
+        syncer.prefer_replay()
+    if "cut off" in state:
+        events[BeginsLater](BeginsLater(PEER, 9_000))
+    if "caught up" in state:
+        events[NewBlock](Mock(slot=10_000))
+    await syncer._attempt()
+    assert (syncer._may_replay, syncer._fetch.called) == (replays, not replays)

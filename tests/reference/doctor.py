@@ -199,7 +199,13 @@ CODES: Final = {
         ),
     ),
     "Records and backups": (
-        ("store.damaged", FAIL, "The record store cannot be read.", "Run `lucid-node recover`."),
+        ("store.damaged", FAIL, "The record store cannot be read.", "Run `lucid-node recover`, or start the node."),
+        (
+            "chain.damaged",
+            WARN,
+            "A stopped node's chain database cannot be read.",
+            "Start the node, which rebuilds it.",
+        ),
         ("store.missing", FAIL, "The record store is missing.", "Run `lucid-node recover`."),
         (
             "store.behind",
@@ -596,7 +602,7 @@ CODES: Final = {
             "disk.failing",
             WARN,
             "The disk has reported errors, or its data was repaired three times in seven days.",
-            "Run `lucid-node backup --chunks` to another disk, then replace this one or repair it with `e2fsck`.",
+            "Run `lucid-node backup --chunks --to DIR` to another disk, then replace this one or run `e2fsck` on it.",
         ),
         (
             "quota.full",

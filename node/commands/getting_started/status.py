@@ -32,6 +32,7 @@ from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.compaction import should_compact
 
 LOW_BYTES: Final = 1_000_000_000
@@ -211,7 +212,8 @@ def _disk_lines(status: NodeStatus) -> Iterator[str]:
 def _replica_lines(status: NodeStatus) -> Iterator[str]:
     room = f" of {size(status['replica_bytes_most'])}" if status["replica_bytes_most"] else ""
     replicas = format_count(status["replicas_held"], "replica")
-    yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}"
+    paused = "; paused, because their disk cannot be used" if DISK_FAILURE in status.get("failed_work", ()) else ""
+    yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}{paused}"
     yield from _disk_lines(status)
     if not status["running"]:
         return
@@ -309,7 +311,7 @@ def _disk_usage_lines(status: StoredStatus) -> Iterator[str]:
             "reclaimed when the node starts"
         )
     if chain:
-        since = "complete" if first == 1 else f"from block {first:,}"
+        since = "not pruned" if first == 1 else f"from block {first:,}"
         yield f"files      chain {size(chain)} ({since}), record store {size(status['store_bytes'])}"
 
 

@@ -33,6 +33,11 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
             if last.looked
             else "No health check has run yet. A running node checks itself every five minutes."
         )
+    if last.looked:
+        console.say(
+            f"Last checked at {format_time(last.looked)}. A running node checks itself every five minutes; "
+            "`lucid-node doctor` checks now."
+        )
     if history:
         console.say("", "Recent alerts:")
     for line in map(_line, history[-SHOWN:]):

@@ -92,7 +92,7 @@ def _verdict(result: LeaveResult) -> Iterator[str]:
         )
         yield (
             f"If you switch it off anyway, {result['last_copies']} of these chunks will exist only on their owners' "
-            "disks: ask the owners to run `lucid-node backup --chunks` first."
+            "disks: ask the owners to run `lucid-node backup --chunks --to DIR` first."
         )
     elif result["not_before"] is not None:
         yield (

@@ -1,6 +1,7 @@
 """The `network` commands: create, revise, show, join and update a signed network file."""
 
 import argparse
+import os
 import sys
 from dataclasses import asdict
 from pathlib import Path
@@ -176,6 +177,8 @@ def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[st
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
+    if (folder := home.config().replicas_at) and not os.path.isdir(folder):
+        console.warn(f"{folder} is not a directory: mount its disk, create it, or correct store.replicas_at")
     return {"replicas_gb": offered, **show_expected_traffic(terms, home, console)}
 
 

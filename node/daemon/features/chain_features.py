@@ -58,6 +58,7 @@ class SyncFeature:
             chain.replay_max = config.chain_replay_max
         context.sync_problem = self.syncer.problem
         context.checkpoint_accepted = self.syncer.accepted
+        context.on_checkpoint_installed = self.syncer.prefer_replay
         participant = chain.participant
         first_epoch = participant.slot_at(context.host.clock.now()) // participant.params.hour_slots
 

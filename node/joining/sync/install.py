@@ -52,10 +52,13 @@ async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> t
         return WorkerOutcome(code), output.read()
 
 
-async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
-    """Install the checkpoint that the previous daemon accepted, if any. After a crash, the next start repeats this."""
+async def install_fetched(home: Home, store: Store, log: EventLog) -> bool:
+    """Install the checkpoint that the previous daemon accepted, if any, and return whether one was installed.
+
+    After a crash, the next start repeats this.
+    """
     if not home.accepted_checkpoint.exists():
-        return
+        return False
     outcome, output = await run_worker("unpack", home, home.accepted_checkpoint)
     if outcome is WorkerOutcome.DONE:
         unpacked: Any = decode(output)
@@ -67,6 +70,7 @@ async def install_fetched(home: Home, store: Store, log: EventLog) -> None:
     elif outcome is WorkerOutcome.FAILED:  # a file that has become invalid is only fetched again
         report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.decode()}")
     home.accepted_checkpoint.unlink(missing_ok=True)
+    return outcome is WorkerOutcome.DONE
 
 
 async def has_reached(store: Store, height: int) -> bool:

@@ -71,6 +71,7 @@ class ChainSyncer:
         self._slot_s = chain.participant.params.slot_ms / 1000
         self._epoch_slots = chain.participant.params.hour_slots
         self.uses_checkpoints = True
+        self._prefers_replay = False
         self.before_gap: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         """Awaited before a returning node skips blocks."""
         self.accepted = trio.Event()
@@ -96,6 +97,10 @@ class ChainSyncer:
     def _slot(self) -> int:
         return self._participant.slot_at(self._clock.now())
 
+    def prefer_replay(self) -> None:
+        """Fetch no avoidable checkpoint until caught up, since the chain may grow faster than this node installs."""
+        self._prefers_replay = True
+
     def _on_gap(self, gap: BeginsLater) -> None:
         self._log.info("chain.begins_later", peer=gap.peer, slot=gap.slot)
         self._gap = gap
@@ -108,6 +113,7 @@ class ChainSyncer:
             self._replay.advance(block.slot)
         else:
             self._replay = None
+            self._prefers_replay = False
 
     async def _wait_for_turn(self, slot: int | None) -> None:
         """Delay executing a block, or rebuilding the accounts (None), while a checkpoint may replace that work."""
@@ -241,11 +247,10 @@ class ChainSyncer:
         self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], rival: NodeId | None
     ) -> None:
         """Fetch a checkpoint from one of these peers, or else let the replay go on, unless it could follow `rival`."""
-        lowest = self._lowest_useful_height()
-        if rival is not None:  # any checkpoint from the trusted block on is past the fork
-            lowest = min(lowest, references[0].height)
+        past_fork = math.inf if rival is None else references[0].height
+        lowest = min(self._lowest_useful_height(), past_fork)
         sources = [peer for peer, at in agreeing.items() if at.height >= lowest and self.uses_checkpoints]
-        outcomes = await self._try_sources(sources, [*agreeing], lowest, references)
+        outcomes = await self._try_sources(sources, [*agreeing], past_fork, references)
         if WorkerOutcome.DONE in outcomes:
             return
         self._may_replay = rival is None and WorkerOutcome.CONFLICT not in outcomes
@@ -288,16 +293,21 @@ class ChainSyncer:
 
     def _lowest_useful_height(self) -> float:
         height = self._participant.finalised.past.height
+        if self._chain.lacks_state and self._prefers_replay and self._chain.can_rebuild:
+            return math.inf  # or it would install the same checkpoint again
         if self._chain.lacks_state:  # a peer keeps a file for up to five snapshots
             return max(1, height - 5 * SNAPSHOT_EPOCHS * self._epoch_slots)
-        return height + (1 if self._is_cut_off else self._chain.replay_max)
+        if self._is_cut_off:
+            return height + 1
+        return math.inf if self._prefers_replay else self._participant.head().height + self._chain.replay_max
 
     async def _try_sources(
-        self, sources: Sequence[NodeId], peers: Sequence[NodeId], lowest: float, references: Sequence[TrustedBlock]
+        self, sources: Sequence[NodeId], peers: Sequence[NodeId], past_fork: float, references: Sequence[TrustedBlock]
     ) -> set[WorkerOutcome]:
         """Try the checkpoints of these peers in turn, starting with the one that is partly here."""
         outcomes = set()
         for peer, offer in await self._offers(sources):
+            lowest = min(self._lowest_useful_height(), past_fork)  # the replay went on while the peer prepared it
             if offer.height < lowest or not self._can_continue_from(offer.height):
                 continue
             outcome = WorkerOutcome.INVALID
@@ -364,6 +374,7 @@ class ChainSyncer:
             remedy = _LOAD if own.height else f"{_INVITE}, or {_LOAD}"
             self._stop(f"it cannot accept the checkpoint of {peer.hex()[:8]} ({cause})", remedy)
         elif own != self._position():  # the next attempt compares the newer final block
+            self._log.info("checkpoint.skipped", height=offer.height, reason="another block became final meanwhile")
             return WorkerOutcome.UNLINKED
         else:
             download_path(self._home, offer).replace(self._home.accepted_checkpoint)

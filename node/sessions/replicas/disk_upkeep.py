@@ -12,7 +12,7 @@ import trio
 from consensus.backoff import RetryDelays
 from consensus.ids import Digest
 from node.exits import CommandError, reason
-from node.files.failures import clear_failure, report_failure
+from node.files.failures import clear_failure, load_failures, report_failure
 from node.home.replica_location import ReplicaLocation, directory_of, load_location
 from node.log import EventLog
 from node.net.host import Host
@@ -52,13 +52,17 @@ class DiskUpkeep:
         self._custodian = custodian
         self._log = log
         self._interval_s = interval_s
-        self._problem: str | None = None
+        # A pause outlasts a restart. Its cause is left empty, so that this daemon logs it too.
+        self._problem = "" if DISK_FAILURE in load_failures(disk.home.path) else None
         self._comparison_due = 0.0
         self._move_due = 0.0
         self._move_delays = RetryDelays(interval_s, COMPARISON_INTERVAL_S)
         self._configured: str | None = None
         self.on_resumed: Callable[[], None] = lambda: None
-        host.on_fact(ReplicaDamaged, lambda event: log.warning("replica.damaged", chunk=event.chunk.hex()))
+        host.on_fact(
+            ReplicaDamaged,
+            lambda event: log.warning("replica.damaged", chunk=event.chunk.hex(), reason="its file is lost or damaged"),
+        )
 
     async def watch(self) -> None:
         """Check the disk until cancelled."""

@@ -137,10 +137,7 @@ class ReplicaDisk:
         if not self.is_marked(folder):
             self._refuse_foreign(folder)
             if not self._may_adopt(folder, is_first=stored is None):
-                raise UnavailableError(
-                    f"the replica disk is missing from {folder}, so storing for other members is paused: "
-                    f"plug it in and mount it, or run {CLAIM} if it is lost"
-                )
+                raise UnavailableError(_describe_missing(folder))
             self.mark(folder)
         if stored is None:
             with suppress(OSError):  # the data directory's disk has its own checks, and the next check tries again
@@ -209,6 +206,26 @@ class ReplicaDisk:
                 state = f"is failing ({error.strerror or reason(error)})"
                 remedy = "check its cable and `dmesg`, or move the replicas to another disk with store.replicas_at"
         return f"the replica disk at {self.files.folder} {state}, so storing for other members is paused: {remedy}"
+
+
+def _describe_missing(folder: Path) -> str:
+    return (
+        f"the replica disk is missing from {folder}, so storing for other members is paused: "
+        f"plug it in and mount it, or run {CLAIM} if it is lost"
+    )
+
+
+def find_missing_disk(home: ReplicaHome) -> str | None:
+    """Return the problem if the directory in use has neither a marker nor replicas. It needs no daemon."""
+    if (location := REPLICA_LOCATION.read(home.replica_location)) is None:
+        return None
+    folder = directory_of(home, location.current)
+    if not location.current and not os.path.lexists(folder):  # the daemon may create the default directory
+        return None
+    with suppress(OSError):  # the daemon diagnoses a disk that cannot be read
+        if not (folder / MARKER).exists() and not any(folder.glob("??/*.replica")):
+            return _describe_missing(folder)
+    return None
 
 
 def claim_replica_directory(home: ReplicaHome, node: NodeId) -> Path:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.commands.traffic_text import show_expected_traffic
+from node.commands.traffic_text import show_expected_traffic, traffic_lines
 from node.console import Console, size
 from node.overlay.consensus import witness_frames
 from node.overlay.expected_traffic import monthly_bytes
@@ -20,11 +20,14 @@ async def test_join_and_status_agree_on_a_devnet(tmp_path: Path) -> None:
     nodes, out = Network(tmp_path), StringIO()
     async with nodes.node(nodes.server, replicas_gb=1) as daemon:
         daemon.addresses = ()  # `status` cannot format an in-memory address
-        expected = (await checked_call(daemon.control, "status"))["traffic"]["expected_when_full"]
+        traffic = (await checked_call(daemon.control, "status"))["traffic"]
+        expected = traffic["expected_when_full"]
         home = daemon.opened.home
         (home.path / "config.toml").write_text("[store]\nreplicas_gb = 1\n")
         show_expected_traffic(nodes.terms, home, Console(out=out))
     assert f"about {size(expected)} a month among 2 nodes" in out.getvalue()
+    assert traffic["replica_mbit_per_s"] == 0
+    assert "limited to 2 Mbit/s" in "".join(traffic_lines(traffic | {"replica_mbit_per_s": 2}))
 
 
 def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch) -> None:

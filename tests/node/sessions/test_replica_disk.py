@@ -89,6 +89,26 @@ def test_missing_disk_pauses_storage_and_is_reported_once(world, is_upgrade):
     assert all(world.file(chunk, "deposit").exists() for chunk in world.chunks)
 
 
+@pytest.mark.parametrize("leaves_mount_point", [False, True])
+def test_missing_disk_is_noticed_without_a_daemon(world, usb, leaves_mount_point):
+    world.home.network.touch()
+    world.keep_at(usb)
+    world.tend()
+    assert not [*check_failures(world.home)]
+    usb.rename(usb.with_suffix(".off"))
+    if leaves_mount_point:
+        usb.mkdir()
+    assert [finding.code for finding in check_failures(world.home)] == ["replicas.disk"]
+
+
+def test_end_of_a_pause_is_logged_after_a_restart(world):
+    unplug(world)
+    world.reboot()
+    plug_in(world)
+    world.reboot()
+    assert world.log.getvalue().count("replicas.resumed") == 1
+
+
 def test_mount_point_with_a_stray_replica_is_not_adopted(world):
     file = world.file(world.chunks[0])
     unplug(world)
