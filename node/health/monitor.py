@@ -10,6 +10,7 @@ runs in a separate process because the daemon has the store open, and a process 
 The anomaly checks read only the newest sessions.
 """
 
+import gc
 import math
 import os
 import re
@@ -433,4 +434,5 @@ def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # collecting the modules at exit would take a quarter of the check's CPU time
     enter(main, *sys.argv[1:])
