@@ -82,6 +82,8 @@ class Limits:
     """The capture ends if screen processes keep exiting without a frame for this long."""
     away_s: float = 86_400.0
     """The capture ends if the display is unavailable for this long. A user who logs out may return the next morning."""
+    starting_s: float = 10.0
+    """The extra silence allowed before a process's first frame. On a busy machine, a replacement is just as slow."""
 
 
 class CaptureControl:
@@ -415,7 +417,10 @@ async def _read(
     sent = outlet.sent
     while True:
         data = None
-        with trio.move_on_after(bounds.silent_s + (opening_s if outlet.away or outlet.sent == sent else 0)) as wait:
+        extra_s = opening_s if outlet.away else 0
+        if outlet.sent == sent:
+            extra_s = max(opening_s, bounds.starting_s)
+        with trio.move_on_after(bounds.silent_s + extra_s) as wait:
             data = await stdout.receive_some(READ_BYTES)
         if data is None:
             outlet.away |= outlet.sent > 0  # a server that hangs may return, like one that is gone

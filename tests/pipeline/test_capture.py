@@ -189,8 +189,18 @@ if run < 2:
     signal.pause()
 until_stopped()
 """)
-    pieces = await record(2, Limits(silent_s=3, failing_s=0.1))
+    pieces = await record(2, Limits(silent_s=3, failing_s=0.1, starting_s=0))
     assert [type(piece) for piece in pieces] == [Fragment, Gap, Fragment]
+
+
+@pytest.mark.parametrize(("start_s", "is_replaced"), [(12, False), (16, True)])
+async def test_process_that_starts_slowly_is_not_replaced_by_another_slow_one(autojump_clock, start_s, is_replaced):
+    async def start(_most):
+        await trio.sleep(start_s)
+        return b""
+
+    output, outlet = SimpleNamespace(receive_some=start), SimpleNamespace(sent=1, away=True)
+    assert bool(await _read(output, None, outlet, Limits(), 0)) == is_replaced
 
 
 async def test_halted_recorder_does_not_blame_the_display(autojump_clock) -> None:
