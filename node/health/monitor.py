@@ -403,6 +403,7 @@ def check_holds(home: Home) -> Iterator[Finding]:
 
 def main(folder: str, quiet: str = "") -> int:
     """Run one check and return the exit code."""
+    gc.freeze()  # collecting the modules at exit would take a quarter of the check's CPU time
     home = Home(Path(folder))
     log = EventLog()
     try:
@@ -434,5 +435,4 @@ def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
 
 
 if __name__ == "__main__":
-    gc.freeze()  # collecting the modules at exit would take a quarter of the check's CPU time
     enter(main, *sys.argv[1:])
