@@ -57,7 +57,7 @@ async def install_fetched(home: Home, store: Store, log: EventLog) -> bool:
 
     After a crash, the next start repeats this.
     """
-    if not home.accepted_checkpoint.exists():
+    if not os.path.exists(home.accepted_checkpoint):  # `doctor` names an unreadable directory, and the node replays
         return False
     outcome, output = await run_worker("unpack", home, home.accepted_checkpoint)
     if outcome is WorkerOutcome.DONE:
