@@ -47,6 +47,8 @@ LOGGED: Final = frozenset(
     }
 )
 """The tables whose changes are logged. Blocks, logs and the peer directory can be fetched from peers again."""
+LOGGED_PREFIXES: Final[Mapping[str, Key]] = {"outbox": ("coins",)}
+"""The logged rows of other tables. A forgotten transfer would be made again if its request were repeated."""
 GROWN_BYTES: Final = 16 << 20
 GROWN_TIMES: Final = 4
 _LIVE: Final = ("live",)
@@ -64,7 +66,7 @@ class LoggedStore:
     def __init__(self, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> None:
         self._store = store
         self._file = file
-        self._tables = tables
+        self._prefixes: dict[str, Key] = {**LOGGED_PREFIXES, **dict.fromkeys(tables, ())}
         self._lock = trio.Lock()  # one entry at a time, so that the file's length is that of the last commit
         self._head = b""
         self._live = 0
@@ -166,8 +168,8 @@ class LoggedStore:
     async def _copy_rows(self, out: BinaryIO, head: bytes) -> None:
         rows = dict[bytes, bytes]()
         size = 0
-        for table in sorted(self._tables):
-            async for key, value in self._store.scan(table):
+        for table, prefix in sorted(self._prefixes.items()):
+            async for key, value in self._store.scan(table, prefix):
                 rows[row_key(table, key)] = value
                 size += len(value)
                 if len(rows) >= _ENTRY_ROWS or size >= redofile.BATCH_BYTES:
@@ -205,7 +207,7 @@ class LoggedStore:
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         """Commit like `Store.commit`. Commits that change LOGGED tables cost an extra flush and are serialised."""
-        logged = {row_key(op.table, op.key): op for op in ops if op.table in self._tables}
+        logged = {row_key(op.table, op.key): op for op in ops if self._is_logged(op)}
         if not logged:
             return await self._store.commit(ops)
         async with self._lock:
@@ -229,6 +231,10 @@ class LoggedStore:
                         # The commit is durable and must not be reported as failed. Try again when the file has doubled.
                         self._live = after // 2
         return done
+
+    def _is_logged(self, op: Put | Delete) -> bool:
+        prefix = self._prefixes.get(op.table)
+        return prefix is not None and op.key[: len(prefix)] == prefix
 
     def _estimate_growth(self, changes: Mapping[bytes, Put | Delete]) -> int:
         """Return by roughly how many bytes a commit makes the current rows larger.

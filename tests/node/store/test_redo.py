@@ -13,6 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from node.accounts.transfer_api import COINS
+from node.chain.outbox_rows import OPEN, OUTBOX
 from node.store import ABSENT, CommitConflictError, Delete, Key, Put, Store, redofile
 from node.store import redo as module
 from node.store.integrity import is_behind
@@ -33,6 +35,17 @@ async def opened(folder: Path) -> AsyncIterator[LoggedStore]:
 
 async def rows(store: Store, *tables: str) -> dict[tuple[str, Key], bytes]:
     return {(table, key): value for table in tables or SEEN async for key, value in store.scan(table)}
+
+
+@pytest.mark.parametrize("is_rewritten", [False, True])
+async def test_rebuilt_store_remembers_its_transfers(tmp_path, is_rewritten):
+    async with opened(tmp_path) as store:
+        await store.commit([Put(OUTBOX, (COINS, b"name"), b"transfer"), Put(OUTBOX, (b"session", OPEN), b"anchor")])
+        if is_rewritten:
+            await store.drop_history()
+    shutil.rmtree(tmp_path / "store")
+    async with opened(tmp_path) as store:
+        assert await rows(store, OUTBOX) == {(OUTBOX, (COINS, b"name")): b"transfer"}
 
 
 CHANGES = st.builds(
