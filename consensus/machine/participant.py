@@ -157,7 +157,13 @@ class ConsensusParticipant:
         rows = dict(self._rows)
         rows.update((("branches", (name,)), b"") for name in unchecked)
         stored: list[BlockPage | tuple[Block, bytes]] = [*pages, *self.finalised.past.stored_blocks(rows)]
-        out: list[ConsensusAction] = []
+        # The normal sync brings back a damaged block that is not final, unless the peers have abandoned its branch.
+        out: list[ConsensusAction] = [
+            Keep(table, (name,), None)
+            for name in self.stored_blocks.damaged
+            if rows.get(("branches", (name,))) == b"" and self._stored("heights", name) is None
+            for table in ("branches", "blocks")
+        ]
         for one in sorted(stored, key=lambda one: one.first_slot if isinstance(one, BlockPage) else one[0].header.slot):
             if isinstance(one, BlockPage):
                 self.tree.attach(one)

@@ -48,3 +48,15 @@ def test_response_replaces_only_damaged_blocks_and_drops_their_unverified_signat
     blocks = read_all({**chain, damaged: chain[damaged][:-9]})
     answer = pack(BlockAnswer(tuple(chain.values())))
     assert [*blocks.replace(answer)] == [Keep("blocks", (damaged,), without_signatures(read_block(chain[damaged])))]
+
+
+def test_damaged_block_of_an_abandoned_branch_is_dropped_at_the_start():
+    cluster = Cluster(1)
+    cluster.run(2)
+    cluster.stop(0)
+    key = (b"x" * 32,)
+    abandoned = {("blocks", key): b"damaged", ("branches", key): b""}
+    node = cluster.start(0, cluster.down[0] | abandoned)
+    assert not abandoned.keys() & node.rows.keys()
+    assert node.participant.stored_blocks.request(node.participant.finalised.past) is None
+    assert not node.participant.stored_blocks.damaged
