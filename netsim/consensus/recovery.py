@@ -36,8 +36,8 @@ class Recovers(Check):
     itself. That includes the quorum rule of the last final checkpoint, by which it may have finalised another branch.
 
     A node whose clock is ahead cannot know it unless it reaches enough correct ones. If it signs then, its journal
-    silences it, so its clock counts as wrong until the time of that signature. While its chain advances, only members
-    can warn it, because otherwise strangers could halt a new network.
+    silences it, so its clock counts as wrong until the time of that signature. While its chain advances or a member
+    responds, only members can warn it, because otherwise strangers could halt a new network.
     """
 
     def __init__(self, observer: ConsensusObserver, life: ClubLife) -> None:
@@ -75,8 +75,9 @@ class Recovers(Check):
             return
         reached = self._reached(node)
         has_leapt = self._clock_error(node.me) > LEAP_SLOTS * self._observer.slot_ms
-        if not has_leapt or self._silenced_until.get(node.me, 0) > now:
-            reached &= {node.me, *timekeepers(node.participant.head())}
+        members = reached & {node.me, *timekeepers(node.participant.head())}
+        if len(members) > 1 or not has_leapt or self._silenced_until.get(node.me, 0) > now:
+            reached = members
         if 2 * sum(map(self._is_on_time, reached)) < len(reached):
             self._world.counts["nodes that signed for the future unawares"] += node.me not in self._silenced_until
             self._silenced_until[node.me] = max(self._silenced_until.get(node.me, 0), now + self._clock_error(node.me))

@@ -135,6 +135,11 @@ def test_founder_that_only_strangers_contradict_recovers_after_its_last_signatur
     assert made.world.counts["nodes that signed for the future unawares"] == 1
 
 
+def test_strangers_cannot_warn_a_majority_of_members_with_the_same_wrong_clock():
+    failed, happened = run_clubs([1600], lambda _result: None, repairs=True)
+    assert (failed, happened["nodes that signed for the future unawares"]) == ([], 2)
+
+
 def test_restored_node_with_a_slow_clock_does_not_take_its_past_for_a_copy() -> None:
     events = (WrongClock(0, 8 * EPOCH_MS, -1_800_000, 3 * EPOCH_MS), Restore(0, 8 * EPOCH_MS + 255_412, 150_395))
     made = live(3179, 3, 17, *events, founders=3, rules=3)
