@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -10,13 +9,11 @@ from fastapi import Request
 from markupsafe import Markup
 
 from node.admin_log.entries import NODE, STARTED, SUCCEEDED, AdminEntry
-from node.exits import CommandError
-from node.sessions.index.lookup_client import annotations_of
 from node.web.pages.i18n import Localizer, translatable
 from node.web.pages.log_actions import ACTIONS
 from node.web.rendering import localizer_of
 from node.web.request_log import SUMMARY_ACTION
-from node.web.session_pages.descriptions import SessionTitle, titles_of
+from node.web.session_pages.descriptions import SessionTitle, titles_if_readable
 from node.web.settings.groups import label_of
 
 SESSIONS_NAMED: Final = 3
@@ -91,10 +88,7 @@ def log_lines(request: Request, entries: Sequence[AdminEntry]) -> Iterator[LogLi
         return (opened.get(job, entry) if job else entry)["details"].get("session", "").split()
 
     named = {name for entry in shown for name in sessions_of(entry)[:SESSIONS_NAMED] if _FULL_ID.fullmatch(name)}
-    titles = dict[str, SessionTitle]()
-    with suppress(CommandError):  # the log must be readable without the records and the session index
-        annotated = annotations_of(request.app.state.ask.home.path, [*named])
-        titles = titles_of(request, {name: annotated[name]["label"] if name in annotated else "" for name in named})
+    titles = titles_if_readable(request, [*named])
     for entry in shown:
         sessions = sessions_of(entry)
         known = [titles[name] for name in sessions[:SESSIONS_NAMED] if name in titles]

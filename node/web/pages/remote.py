@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import Any, Final, cast
 
+import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
@@ -24,6 +25,8 @@ from node.web.forms.refusals import field_error
 from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs, viewed_session
+from node.web.session_pages.descriptions import titles_if_readable
+from pipeline.clock import wall_ms
 
 router: Final = APIRouter()
 FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
@@ -49,6 +52,9 @@ async def render_remote(
     activity = await ask.run_in_thread(_activity, {desk["session"] for desk in desks}, may_start)
     activity |= {"desks": desks, "may_start": may_start, "needs_code": may_be_remote(request)}
     activity |= {"invitation": invitation, "confirmation": confirmation}
+    if recorded := [recording["session"] for recording in activity["recordings"]]:
+        activity["titles"] = await trio.to_thread.run_sync(titles_if_readable, request, recorded)
+        activity["now_ms"] = wall_ms()
     activity["is_service"] = is_headless_service()
     return page(request, "remote.html", listed_guests=listed_guests, **activity)
 

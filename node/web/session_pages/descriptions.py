@@ -21,6 +21,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.ordinary_text import clean_line
 from node.sessions.deletions.queries import deletion_of
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import SessionRecords
 from node.sessions.storage.tiers import chunks_of
@@ -60,6 +61,8 @@ class Description:
     is_deleted: bool = False
     guests: tuple[DescribedGuest, ...] = ()
     applications: tuple[str, ...] = ()
+    length_ms: int = 0
+    """The length of a closed session as the player shows it: without the wait for the first frame."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +148,14 @@ def _from_records(records: SessionRecords) -> Description:
     opening, manifest = records.opening, records.manifest
     keys = dict.fromkeys(participant.key.hex() for participant in manifest.participants) if manifest else {}
     ended = manifest.ended if manifest else None
-    return Description(opening.started, ended, opening.codec != "bytes", guests=tuple(map(DescribedGuest, keys)))
+    origin = min((chunk.first for chunk in records.chunks if chunk.stream is not Stream.AUDIT), default=opening.started)
+    return Description(
+        opening.started,
+        ended,
+        opening.codec != "bytes",
+        guests=tuple(map(DescribedGuest, keys)),
+        length_ms=max(0, (ended or origin) - origin),
+    )
 
 
 def titles_of(request: Request, labels: Mapping[str, str | None]) -> dict[str, SessionTitle]:
@@ -164,6 +174,14 @@ def titles_of(request: Request, labels: Mapping[str, str | None]) -> dict[str, S
         title = label or _default_title(description, guests, localizer)
         titles[session] = SessionTitle(session, description, label, title, guests, has_thumbnail)
     return titles
+
+
+def titles_if_readable(request: Request, sessions: list[str]) -> dict[str, SessionTitle]:
+    """Name sessions for a page that must work without the records and the session index. Blocks."""
+    with suppress(CommandError):
+        annotated = annotations_of(request.app.state.ask.home.path, sessions)
+        return titles_of(request, {name: annotated[name]["label"] if name in annotated else "" for name in sessions})
+    return {}
 
 
 def _guest_name(guest: DescribedGuest, own_names: PeerNames, localizer: Localizer) -> str:
