@@ -54,7 +54,7 @@ COMMANDS: Final = {
         ("extract", "decrypt a recording to a video or audit trail file", "library.extract"),
         ("export", "write a proof bundle that a third party can verify", "library.export"),
         ("label", "set or remove the label of a session", "library.label"),
-        ("note", "add a note to a session", "library.label"),
+        ("note", "add a note to a session, or remove one", "library.label"),
         ("hold", "place or release a legal hold on a session", "library.label"),
         ("delete", "delete recordings and their copies", "library.delete"),
         ("scrub", "check all sessions for damage, and repair them", "library.scrub"),

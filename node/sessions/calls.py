@@ -210,6 +210,12 @@ class SessionTextArguments(SessionArguments):
     text: str
 
 
+class RemoveNoteArguments(SessionTextArguments):
+    """The arguments of `remove_note`."""
+
+    at: NotRequired[Annotated[int, "The note's `at` (default: the newest note with this text)."]]
+
+
 class HoldArguments(SessionArguments):
     """The arguments of `hold`."""
 
@@ -238,6 +244,15 @@ NOTE: Final = DaemonCall(
     AnnotationChange,
     "Add a note to a session.",
     http=HttpRoute("POST", "operate", log_as="note"),
+    early=True,
+)
+
+REMOVE_NOTE: Final = DaemonCall(
+    "remove_note",
+    RemoveNoteArguments,
+    AnnotationChange,
+    "Remove a note from a session that is not on legal hold.",
+    http=HttpRoute("POST", "operate", log_as="remove note"),
     early=True,
 )
 

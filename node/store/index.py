@@ -22,7 +22,7 @@ conflicting histories after a disk is restored from a backup.
     labels      session      text                 the last write wins
     started     session      ms
     dossiers    session      opaque bytes
-    notes       session/id   [ms, text]           all notes are kept
+    notes       session/id   [ms, text]           concurrent notes are all kept
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
     bookmarks   session/id   [position, ms, author, text]
     released    session/id   [ms, reason, ms, actor, reason]   a former hold and its release
@@ -392,6 +392,13 @@ class Index:
     def note(self, session: SessionId, at: Millis, text: str) -> Body | None:
         """Add a note; raises ValueError for a text that is too long or empty."""
         return self._set("notes", self._fresh(session), [int(at), validate_text(text, least=1, most=TEXT_MAX)])
+
+    def remove_note(self, session: SessionId, note: Remark) -> Body | None:
+        """Remove one note with this time and text, if there is any."""
+        for key in self._remarks.get(("notes", session), ()):
+            if self._value("notes", key) == [note.at, note.text]:
+                return self._set("notes", key, None)
+        return None
 
     def hold(self, session: SessionId, at: Millis, reason: str) -> Body | None:
         """Put a legal hold on a session; raises ValueError for a reason that is too long."""

@@ -45,6 +45,16 @@ async def daemon(home: Path) -> AsyncIterator[OpenHome]:
         nursery.cancel_scope.cancel()
 
 
+def test_one_note_is_removed_unless_the_session_is_on_hold(recorded: str, typed: Typed) -> None:
+    for text in ("twice", "once", "twice"):
+        typed("note", recorded, text)
+    assert typed("note", recorded, "twice", "--remove")[0] == 0
+    assert typed("note", recorded, "twi", "--remove")[0] == 2
+    typed("hold", recorded)
+    assert typed("note", recorded, "once", "--remove")[0] == 2
+    assert [note["text"] for note in typed("sessions")[1]["sessions"][0]["notes"]] == ["twice", "once"]
+
+
 def test_labels_notes_and_holds_are_listed(recorded: str, typed: Typed) -> None:
     (row,) = typed("sessions")[1]["sessions"]
     assert (row["label"], row["notes"], row["holds"], row["legal_hold"]) == ("", [], [], False)

@@ -14,14 +14,16 @@ from node.sessions.calls import (
     LABEL,
     NOTE,
     RELEASE,
+    REMOVE_NOTE,
     AnnotateArguments,
     AnnotationChange,
     HoldArguments,
     ReleaseArguments,
+    RemoveNoteArguments,
     SessionTextArguments,
 )
 from node.sessions.id_prefix import is_id_prefix
-from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
+from node.sessions.local_fallback import NodeCaller
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -40,10 +42,12 @@ def label(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Add a note to a session."""
-    change = ask_or_run_locally(
-        home, NOTE, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
-    )
+    """Add a note to a session, or with --remove remove it."""
+    caller = NodeCaller(home, args.passphrase_file)
+    if args.remove:
+        change = caller.ask(REMOVE_NOTE, RemoveNoteArguments(session=args.session, text=args.text))
+    else:
+        change = caller.ask(NOTE, SessionTextArguments(session=args.session, text=args.text))
     console.say(f"Session {change['session'][:12]} has {format_count(len(change['notes']), 'note')}.")
     console.log_sessions([change["session"]])
     console.result(change)
@@ -137,9 +141,17 @@ def define_label(parser: CommandParser) -> None:
 
 def define_note(parser: CommandParser) -> None:
     """Define `lucid-node note`."""
-    parser.describe(logged(note), examples=['lucid-node note last "the printer was replaced"'])
+    parser.describe(
+        logged(note, action=lambda args: "remove note" if args.remove else "note"),
+        "`lucid-node sessions` shows the notes. Those of a session on legal hold cannot be removed.",
+        examples=[
+            'lucid-node note last "the printer was replaced"',
+            'lucid-node note last "the printer was replaced" --remove',
+        ],
+    )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
     parser.add_argument("text", metavar="TEXT", help="the note")
+    parser.add_argument("--remove", action="store_true", help="remove the newest note that has this text")
 
 
 def define_hold(parser: CommandParser) -> None:

@@ -14,6 +14,7 @@ from consensus.records import unpack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, UnavailableError, UsageError
+from node.ordinary_text import normalise_text
 from node.sessions import calls
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
@@ -38,6 +39,7 @@ class AnnotationApi:
     def register(self, control: ControlServer) -> None:
         control.register(calls.LABEL, self._label)
         control.register(calls.NOTE, self._note)
+        control.register(calls.REMOVE_NOTE, self._remove_note)
         control.register(calls.HOLD, self._hold)
         control.register(calls.RELEASE, self._release)
         control.register(calls.ANNOTATE, self._annotate)
@@ -55,6 +57,20 @@ class AnnotationApi:
         return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.note(session, self._now(), text)
         )
+
+    async def _remove_note(self, request: Request[calls.RemoveNoteArguments]) -> calls.AnnotationChange:
+        args = request.args
+
+        def remove(session: SessionId, index: Index) -> Body | None:
+            entry = index.entry(session) or IndexEntry(session)
+            if entry.legal_hold:
+                raise UsageError("this session is on legal hold, so its notes are kept: release the hold first")
+            for note in reversed(entry.notes):
+                if normalise_text(note.text) == normalise_text(args["text"]) and args.get("at") in {None, note.at}:
+                    return index.remove_note(session, note)
+            raise UsageError("this session has no note with exactly this text: it may have been removed already")
+
+        return await self._apply(args["session"], lambda session, _entry: partial(remove, session))
 
     async def _hold(self, request: Request[calls.HoldArguments]) -> calls.AnnotationChange:
         return await self._apply(request.args["session"], self._edit("hold", request.args.get("reason", "")))

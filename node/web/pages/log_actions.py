@@ -41,6 +41,7 @@ _SENTENCES: Final = {
     "search": (_("{who} searched and found {session}"), _("search the recordings")),
     "label": (_("{who} labelled {session}"), _("label {session}")),
     "note": (_("{who} added a note to {session}"), _("add a note to {session}")),
+    "remove note": (_("{who} removed a note from {session}"), _("remove a note from {session}")),
     "add bookmark": (_("{who} added a bookmark to {session}"), _("add a bookmark to {session}")),
     "remove bookmark": (_("{who} removed a bookmark from {session}"), _("remove a bookmark from {session}")),
     "hold": (_("{who} placed {session} on legal hold"), _("place {session} on legal hold")),

@@ -3,14 +3,21 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Annotated, Final
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode
 
 from fastapi import APIRouter, Depends, Query, Request
 from fastapi.responses import Response
 
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.sessions.calls import ANNOTATE, NOTE, AnnotateArguments, SessionTextArguments
+from node.sessions.calls import (
+    ANNOTATE,
+    NOTE,
+    REMOVE_NOTE,
+    AnnotateArguments,
+    RemoveNoteArguments,
+    SessionTextArguments,
+)
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.web.accounts import Scope
@@ -124,3 +131,13 @@ async def annotate(ask: DaemonClientDep, who: Authenticated, wanted: str, sent: 
     else:
         raise UsageError("the field `do` must be one of label, note, hold, release")
     return see_other(own_page(sent["back"], f"/sessions/{quote(wanted.partition(',')[0], safe='')}"))
+
+
+@router.post(
+    "/sessions/{wanted}/notes/{at}/remove",
+    dependencies=[needs(Scope.OPERATE), logs("remove note"), forms_on(_annotation_form)],
+)
+async def remove_note(ask: DaemonClientDep, wanted: str, at: int, sent: Form) -> Response:
+    """Remove a note. Its text is percent-encoded, because browsers change the line breaks in a field."""
+    left = await ask(REMOVE_NOTE, RemoveNoteArguments(session=wanted, at=at, text=unquote(sent["note"])))
+    return see_other(f"/sessions/{left['session']}")

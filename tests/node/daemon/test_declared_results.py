@@ -42,6 +42,8 @@ async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -
 
         await call("label", session=session, text="a label")
         await call("note", session=session, text="a note")
+        await call("note", session=session, text="a mistake")
+        await call("remove_note", session=session, text="a mistake")
         assert (await call("hold", session=session, reason="a reason"))["holds"]
         assert (await call("annotations"))["sessions"]
         await call("release", session=session)

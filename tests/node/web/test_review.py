@@ -81,6 +81,22 @@ async def test_operators_write_bookmarks_and_reviewers_read_them(tmp_path: Path)
         assert "the upload" not in (await client.get(player)).text
 
 
+async def test_an_operator_removes_a_note_of_several_lines(tmp_path: Path) -> None:
+    async with reviewed(tmp_path) as (client, accounts, player):
+        csrf = await signed_in(client, accounts)
+        for text in ("hunter2\n100%25 <b>", "stays"):
+            await client.post(player.replace("play", "sessions"), data={"csrf": csrf, "do": "note", "text": text})
+        page = (await client.get(player)).text
+        (path,) = set(re.findall(r'action="(\S+/notes/\d+/remove)"', page))
+        form = {"csrf": csrf, "note": re.findall(r'name="note" value="(hunter2\S+)"', page)[0]}
+        assert (await client.post(path, data=form, headers=bearer(accounts, Scope.READ_SESSIONS))).status_code == 403
+        assert [(await client.post(path, data=form)).status_code for _ in range(2)] == [303, 400]
+        page = (await client.get(player)).text
+        assert ("hunter2" in page, ">stays<" in page) == (False, True)
+        log = (await client.get("/log")).text
+        assert ("hunter2" in log, "removed a note" in log) == (False, True)
+
+
 def test_bookmarks_reach_other_devices_and_are_deleted_with_their_session() -> None:
     here = Index(MASTERS)
     bodies = [here.add_bookmark(SESSION, number, Millis(7), "ann", "look") for number in range(BOOKMARKS_MAX)]
