@@ -22,6 +22,8 @@ class BackupOptions:
     """Whether to delete nothing at the destination."""
     init: bool = False
     """Whether to start over at a destination that has lost this node's backups."""
+    check_bytes: int = 100_000_000
+    """The daily traffic budget for checking a bucket."""
 
 
 def includes_recordings(receipt: BackupReceipt | None, *, has_network: bool, has_chunks: bool = False) -> bool:
@@ -52,4 +54,5 @@ def options_from_config(
         weeks=config.backup_weeks,
         months=config.backup_months,
         append_only=config.backup_append_only,
+        check_bytes=config.backup_check_mb_per_day * 1_000_000,
     )

@@ -14,7 +14,7 @@ from node.backup.destinations.vaults import vault_names
 from node.backup.destinations.workers import as_finished
 from node.backup.recordings import RecordingBackup
 from node.console import format_count
-from node.objectstore.errors import ObjectNotFoundError
+from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from pipeline.proofs.manifest import Chunk
 
 
@@ -84,7 +84,7 @@ class Pruner:
 
     def _is_damaged(self, series: SnapshotSeries, name: str, size: int) -> bool:
         """Return whether the stored object itself is damaged, and not just the responses that carried it."""
-        with suppress(ObjectNotFoundError):
+        with suppress(ObjectNotFoundError, ObjectUnreadableError):
             first = self._store.get(name)
             try:
                 series.get(self._store, name)

@@ -358,6 +358,13 @@ class Config:
     backup_days: int = _setting("backup.days", 7, "The number of daily snapshots to keep.", _between(0, 3650))
     backup_weeks: int = _setting("backup.weeks", 4, "The number of weekly snapshots to keep.", _between(0, 520))
     backup_months: int = _setting("backup.months", 12, "The number of monthly snapshots to keep.", _between(0, 1200))
+    backup_check_mb_per_day: int = _setting(
+        "backup.check_mb_per_day",
+        100,
+        "The megabytes that the daily check downloads from each bucket, on average. After finding damage it reads up "
+        "to ten times as much. 0 turns the daily check of buckets off.",
+        _between(0, 1_000_000),
+    )
 
     alerts_file: str = _setting(
         "alerts.file",

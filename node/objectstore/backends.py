@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import mounts
 from node.net.endpoints import Endpoint
-from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError, ObjectUnreadableError
 from pipeline import durable
 
 _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
@@ -19,6 +19,8 @@ _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
 _LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 """The temporary files of pipeline/durable."""
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
+_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
+_CORRUPT: Final = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
 
 
 class ObjectStore(Protocol):
@@ -91,17 +93,21 @@ class DirectoryObjectStore:
 
     def get(self, name: str) -> bytes:
         try:
-            return (self.root / name).read_bytes()
+            with (self.root / name).open("rb") as file:
+                # The page cache would hide damage on the medium from every check.
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                return file.read()
         except FileNotFoundError:
             self._check()
             raise ObjectNotFoundError(name) from None
         except OSError as error:
-            raise UnavailableError(f"{self.root / name} cannot be read: {reason(error)}") from error
+            kind = ObjectUnreadableError if error.errno in _CORRUPT else UnavailableError
+            raise kind(f"{self.root / name} cannot be read: {reason(error)}") from error
 
     def put(self, name: str, data: bytes) -> None:
         self._check()
         path = self.root / name
-        with explain_os_errors(f"cannot write to {self.root}"):
+        try:
             if not path.parent.is_dir():  # `parents=True` would leave the mode of the upper ones to the umask
                 for folder in reversed(Path(name).parents):
                     (self.root / folder).mkdir(mode=0o700, exist_ok=True)
@@ -109,6 +115,9 @@ class DirectoryObjectStore:
                 durable.create(path, data)  # unlike `replace`, this does not read the whole directory
             except FileExistsError:
                 durable.replace(path, data)
+        except OSError as error:
+            kind = DestinationFullError if error.errno in _FULL else UnavailableError
+            raise kind(f"cannot write to {self.root}: {reason(error)}") from error
 
     def remove(self, name: str) -> None:
         try:

@@ -3,10 +3,11 @@
     store the tombstones → remove the chunks → upload new pieces → replace each snapshot → remove the old pieces
 
 From the first step on, a restore applies the deletions. Every snapshot is complete at every moment and keeps its ID,
-and the next run finishes an interrupted one.
+and the next run finishes an interrupted one. A full disk first gives up its reserve. If that is not enough, the chunks
+go before the tombstones are stored, and the old pieces after each snapshot.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -20,11 +21,14 @@ from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import fetch_piece, manifest_digest
+from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup.destinations.reserve import release_reserve
 from node.backup.destinations.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.destinations.workers import as_finished
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import HOLDS, Row, sessions_in
 from node.store.reading import Reader
@@ -59,6 +63,8 @@ class DestinationEraser:
         self._unchecked = list[StoredSnapshot]()
         self._announced = set[SnapshotSeries]()
         self._uploaded = set[str]()
+        self._released = set[str]()
+        """The former pieces of the snapshots that were rewritten."""
         self._fresh = ""
         self._state = ""
         self.is_pending = False
@@ -99,8 +105,26 @@ class DestinationEraser:
                 if tombstone.generation <= generation and not self.stored.has(series, session)
             ]
             if missing and self.catalog.names(series):
-                self.stored.add(series, missing)
+                if append_only:
+                    self.stored.add(series, missing)
+                else:
+                    self._write(partial(self.stored.add, series, missing), self._remove_listed_chunks)
                 self._announced.add(series)
+
+    def _write(self, write: Callable[[], object], make_room: Callable[[], None]) -> None:
+        """Call `write`, and again after each way of freeing a full disk."""
+        for free in (partial(release_reserve, self._store), make_room):
+            try:
+                write()
+            except DestinationFullError:
+                self._locks.confirm()
+                free()
+            else:
+                return
+        write()
+
+    def _remove_listed_chunks(self) -> None:
+        self._remove_chunks({series: list_chunks(series, self._store) for series in self.catalog.series})
 
     def _checked(self) -> set[str]:
         """Return the snapshots that are known to hold nothing of the deleted sessions."""
@@ -137,18 +161,17 @@ class DestinationEraser:
         self._remove_chunks(chunks)
         if self.is_pending:  # credentials that may not delete are detected before anything is uploaded
             self._locks.remove_object(f"{self.catalog.series[0].name}/absent")
-        released = set[str]()
         is_settled = False
         for snapshot in self._unchecked:
             if snapshot.name not in self.catalog.readable:  # it has expired
                 continue
             if self._replace(snapshot):
-                released |= snapshot.pieces()
+                self._released |= snapshot.pieces()
             else:
                 is_settled |= snapshot.name == self._fresh
         self._known.trust_snapshots(self.stored.names)
         for series in chunks if self.is_pending else ():
-            self._sweep(series, released)
+            self._sweep(series)
         if self.obstacle:
             return
         self.erased = frozenset(self._rewriter.tombstones)
@@ -179,7 +202,7 @@ class DestinationEraser:
         if copy.pieces == snapshot.copy.pieces:
             return False
         if series not in self._announced:
-            self.stored.add(series, [])
+            self._write(partial(self.stored.add, series, []), partial(self._sweep, series, self._uploaded))
             self._announced.add(series)
         self._locks.confirm()
         self._locks.check_before_delete()
@@ -197,16 +220,16 @@ class DestinationEraser:
 
     def _put(self, series: SnapshotSeries, name: str, content: bytes) -> None:
         """Store an object and read it back, because what it replaces is then removed."""
-        series.put(self._store, name, content)
+        self._write(partial(series.put, self._store, name, content), partial(self._sweep, series, self._uploaded))
         if fetch_piece(series, self._store, name) != content:
             raise ObjectChangedError(name, self._store.title)
 
-    def _sweep(self, series: SnapshotSeries, released: set[str]) -> None:
+    def _sweep(self, series: SnapshotSeries, spared: Iterable[str] = ()) -> None:
         """Remove the pieces that no snapshot refers to, unless a damaged or undelivered snapshot may need them."""
-        unreferenced = self.catalog.unreferenced(series, series.objects(self._store, "pieces"))
+        unreferenced = self.catalog.unreferenced(series, series.objects(self._store, "pieces")).difference(spared)
         if damaged := [name for name in self.catalog.names(series) if name in self.catalog.damaged]:
             self.obstacle = f"`lucid-node backup forget --snapshot {snapshot_id(damaged[0])}`"
-        elif all(self._is_redundant(series, name) for name in sorted(unreferenced - released)):
+        elif all(self._is_redundant(series, name) for name in sorted(unreferenced - self._released)):
             self._remove(sorted(unreferenced))
         else:
             self.obstacle = "`lucid-node backup forget --force`"

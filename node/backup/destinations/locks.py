@@ -29,7 +29,7 @@ from node.backup.destinations.repository import ObjectChangedError
 from node.console import format_time
 from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from pipeline.clock import wall_ms
 
 RENEW_S: Final = 300.0
@@ -231,7 +231,10 @@ class DestinationLocks:
 
     def _put(self, number: int) -> None:
         holder = LockHolder(wall_ms(), os.uname().nodename, os.getpid(), _system())
-        self._key.put(self._store, self._name(number), json.dumps(asdict(holder)).encode())
+        try:
+            self._key.put(self._store, self._name(number), json.dumps(asdict(holder)).encode())
+        except DestinationFullError:  # an empty file needs no block, and others respect a lock that they cannot read
+            self._store.put(self._name(number), b"")
 
     def _remove(self, lock: StoredLock) -> None:
         released = f"{self._folder}{lock.lock_id}-released"

@@ -21,7 +21,7 @@ from consensus.ids import Digest, Millis
 from consensus.records import Most, Size, pack, unpack
 from node.exits import CheckFailedError, UnavailableError
 from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import ObjectNotFoundError
+from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey, expand, extract
 
@@ -165,9 +165,8 @@ def read_sealed(store: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain
     UnavailableError.
     """
     for _ in range(READ_ATTEMPTS):
-        sealed = store.get(name)
-        with suppress(ChunkAuthenticationError):
-            if len(sealed) >= OVERHEAD:
+        with suppress(ChunkAuthenticationError, ObjectUnreadableError):
+            if len(sealed := store.get(name)) >= OVERHEAD:
                 return decrypt(sealed)
     raise ObjectChangedError(name, store.title)
 

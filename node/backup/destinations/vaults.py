@@ -18,7 +18,7 @@ from blake3 import blake3
 from node.backup.destinations.repository import READ_ATTEMPTS, SnapshotSeries
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import ObjectNotFoundError
+from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.wallet.passphrases import passphrase_of
 from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault, seal_vault
 
@@ -45,7 +45,7 @@ def vault_names(store: ObjectStore, prefix: str = "") -> list[str]:
 def has_vault(series: SnapshotSeries, store: ObjectStore, vault: bytes) -> bool:
     """Return whether the destination holds exactly this vault."""
     for name in (series.vault, _variant(series, vault)):
-        with suppress(ObjectNotFoundError):
+        with suppress(ObjectNotFoundError, ObjectUnreadableError):
             if any(store.get(name) == vault for _ in range(READ_ATTEMPTS)):
                 return True
     return False
@@ -123,7 +123,7 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
 def _fetch(store: ObjectStore, name: str) -> bytes | None:
     """Fetch a vault, or return None if the object is not one that a backup can have stored."""
     for _ in range(READ_ATTEMPTS):
-        with suppress(UsageError, ObjectNotFoundError):
+        with suppress(UsageError, ObjectNotFoundError, ObjectUnreadableError):
             if needs_passphrase(data := store.get(name)):
                 return data
     return None
