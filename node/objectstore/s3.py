@@ -32,6 +32,7 @@ from node.objectstore.s3_responses import (
     parse_listing,
     parse_object,
     parse_versioning,
+    parse_versions,
     printable,
 )
 from node.objectstore.s3_signing import query_string, sign
@@ -47,6 +48,8 @@ RETRY_AFTER_MAX_S: Final = 30
 REDIRECTS_MAX: Final = 5
 RESPONSE_BYTES_MAX: Final = 64 << 20
 """The response size limit, above the size of any object that Lucid stores."""
+_ABSENT: Final = "lucid-versioning-test"
+"""The name of an object that is never stored."""
 _TEMPORARY_REDIRECTS: Final = {HTTPStatus.FOUND, HTTPStatus.TEMPORARY_REDIRECT}
 _REDIRECTS: Final = {HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.PERMANENT_REDIRECT, *_TEMPORARY_REDIRECTS}
 
@@ -72,7 +75,8 @@ class Bucket:
         self._reload_keys = reload_keys
         self._pauses_s = pauses_s
         self._client = HttpClient(socks, "lucid-backup", TIMEOUT_S)
-        self._is_versioned: bool | None = None
+        self._leaves_delete_markers = False
+        """Whether a removal was answered with a delete marker. Version IDs prove nothing: R2 has them too."""
         self.title = url
 
     def close(self) -> None:
@@ -108,8 +112,6 @@ class Bucket:
 
         def confirm(response: HttpResponse) -> None:
             headers = check_empty(response).headers
-            if headers.get("x-amz-version-id", "null") != "null":
-                self._is_versioned = True
             etag = headers.get("etag", "").strip('"').lower()
             # With KMS the ETag is no MD5, but only S3 sends that header, and S3 has checked Content-MD5.
             is_kms = headers.get("x-amz-server-side-encryption", "").startswith("aws:kms")
@@ -127,23 +129,59 @@ class Bucket:
     def remove(self, name: str) -> None:
         """Remove an object if it exists. Raises DeleteRefusedError."""
         with suppress(ObjectNotFoundError):
-            self._request("DELETE", name, check_empty)
+            if self._request("DELETE", name, check_empty).headers.get("x-amz-delete-marker", "").lower() == "true":
+                self._leaves_delete_markers = True
+
+    def may_keep_versions(self) -> bool:
+        """Return False if the server says that the bucket never had versioning."""
+        return self._leaves_delete_markers or self._versioning != ""
+
+    def old_versions(self, prefix: str) -> set[str] | None:
+        """Return the objects with a name prefix that have noncurrent versions, or None if any of them may have.
+
+        The caller must be allowed to delete. Raises the errors of `remove`.
+        """
+        if not self.may_keep_versions():
+            return set()
+        with suppress(CommandError):  # many servers lack this call, and many credentials the permission
+            if (names := self._list_old_versions(prefix)) is not None:
+                return names
+        if not self._versioning and not self._leaves_delete_markers:
+            self.remove(_ABSENT)  # the answer to a removal needs no further permission
+        return None if self._versioning or self._leaves_delete_markers else set()
+
+    def _list_old_versions(self, prefix: str) -> set[str] | None:
+        query = {"versions": "", "prefix": self._prefix + prefix, "encoding-type": "url"}
+        names = set[str]()
+        positions = [dict[str, str]()]
+        while page := self._request("GET", "", parse_versions, query=query | positions[-1]):
+            names.update(key.removeprefix(self._prefix) for key in page.keys)
+            if page.following is None:
+                return names
+            if page.following in positions:
+                break
+            positions.append(page.following)
+        return None
 
     def warnings(self) -> list[str]:
         """Return warnings about this bucket's configuration."""
-        if self._is_versioned is None:
-            self._is_versioned = False
-            with suppress(CommandError):  # many servers lack this call, and many credentials the permission
-                query = {"versioning": ""}
-                self._is_versioned = self._request("GET", "", parse_versioning, query=query, retry=False)
-        if not self._is_versioned:
+        if not self._versioning and not self._leaves_delete_markers:
             return []
+        stored = " from before the suspension" if self._versioning == "suspended" else ""
         return [
             (
-                f"{self.title} has versioning enabled, so deleted recordings and old backups stay there as noncurrent "
-                "versions and keep using space: add a lifecycle rule that expires noncurrent versions"
+                f"{self.title} has versioning {self._versioning or 'enabled or suspended'}, so deleted recordings and "
+                f"old backups{stored} stay there as noncurrent versions and keep using space: add a lifecycle rule "
+                "that expires noncurrent versions"
             )
         ]
+
+    @cached_property
+    def _versioning(self) -> str | None:
+        """The result of `parse_versioning`, or None if the server does not answer."""
+        with suppress(CommandError):  # many servers lack this call, and many credentials the permission
+            return self._request("GET", "", parse_versioning, query={"versioning": ""}, retry=False)
+        return None
 
     @cached_property
     def _prefix(self) -> str:

@@ -1,6 +1,7 @@
 """Parsing of S3 responses. A status alone proves nothing: S3 sends errors with status 200, and proxies send pages.
 
-Source: Amazon S3 API Reference, "Error responses" and "ListObjectsV2"; botocore's standard retry mode.
+Source: Amazon S3 API Reference, "Error responses", "ListObjectsV2" and "ListObjectVersions"; botocore's standard retry
+mode.
 """
 
 import re
@@ -85,6 +86,13 @@ class ListPage(NamedTuple):
 
     objects: dict[str, int]
     token: str | None
+
+
+class VersionPage(NamedTuple):
+    """One page of versions: the keys with a noncurrent one, and the query for the next page unless this is the last."""
+
+    keys: set[str]
+    following: dict[str, str] | None
 
 
 def failure_of(response: HttpResponse, *, is_object: bool) -> S3Failure | None:
@@ -205,10 +213,39 @@ def parse_listing(response: HttpResponse) -> ListPage:
     return ListPage(objects, token)
 
 
-def parse_versioning(response: HttpResponse) -> bool:
-    """Return whether a GetBucketVersioning response says that versioning is enabled."""
+def parse_versioning(response: HttpResponse) -> str | None:
+    """Return "enabled" or "suspended", "" if a bucket never had versioning, or None if the server lacks the call."""
     root = _document(response.body)
-    return root is not None and root.tag == "VersioningConfiguration" and root.findtext("Status") == "Enabled"
+    if root is None or root.tag != "VersioningConfiguration":
+        return None
+    status = root.findtext("Status", "").strip().lower()
+    return status if status in {"enabled", "suspended"} else ""
+
+
+def parse_versions(response: HttpResponse) -> VersionPage | None:
+    """Parse a ListObjectVersions response. Raises BadResponseError for anything that could hide a version.
+
+    Return None if the server lacks the call and lists the current objects instead.
+    """
+    root = _document(response.body)
+    if root is not None and root.tag == "ListBucketResult":
+        return None
+    if root is None or root.tag != "ListVersionsResult":
+        raise BadResponseError("a list of versions that is cut short or invalid")
+
+    def decoded(key: str | None) -> str:
+        if not key:
+            raise BadResponseError("an incomplete list of versions")
+        return unquote_plus(key) if root.findtext("EncodingType") == "url" else key
+
+    old = (entry for entry in root.findall("Version") if entry.findtext("IsLatest", "").strip().lower() != "true")
+    keys = {decoded(entry.findtext("Key")) for entry in old}
+    if root.findtext("IsTruncated", "").strip().lower() == "false":
+        return VersionPage(keys, None)
+    following = {"key-marker": decoded(root.findtext("NextKeyMarker"))}
+    if version := root.findtext("NextVersionIdMarker"):
+        following["version-id-marker"] = version
+    return VersionPage(keys, following)
 
 
 class _Builder(ET.TreeBuilder):

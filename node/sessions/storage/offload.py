@@ -6,6 +6,7 @@ chunks again, as after a restore.
 """
 
 import json
+import os
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
@@ -19,6 +20,7 @@ from consensus.ids import Digest
 from node.files.failures import clear_failure, report_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.log import EventLog
+from node.objectstore.versions import may_keep_versions
 from node.sessions import summaries
 from node.sessions.storage.offload_destination import OffloadSettings, destination_warnings
 from node.sessions.storage.tier_marker import TierMarker, TierRegistration
@@ -94,7 +96,16 @@ class _Round:
             self.deferred_because = str(error)
             return False
         self._registration.confirm(self.marker)  # on an empty mount point every removal succeeds
+        if may_keep_versions(self._chunks.elsewhere()):
+            self._chunks.mark_expiring(digest)
         return True
+
+    def with_old_versions(self, names: set[str]) -> set[str]:
+        """Return those of some removed objects of which the destination may have noncurrent versions."""
+        self._registration.confirm(self.marker)  # another bucket would know nothing of them
+        store = self._chunks.elsewhere()
+        listed = store.old_versions(os.path.commonpath([*names])) if may_keep_versions(store) else set()
+        return names if listed is None else names & listed
 
 
 class ChunkOffloader:
@@ -163,7 +174,7 @@ class ChunkOffloader:
 
     def remove_deleted(self) -> None:
         """Remove deleted chunks at the destination, if there are any. Blocks; raises the errors of `run_once`."""
-        if any(self._chunks.awaiting_removal()):
+        if any(self._chunks.awaiting_removal()) or any(self._chunks.awaiting_expiry()):
             self._tidy()
 
     def _tidy(self) -> None:
@@ -174,10 +185,11 @@ class ChunkOffloader:
         self._is_registered = True
         marker = self._settings.marker_file
         occasion = time.monotonic() // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
-        if occasion != self._removals_tried_for:
+        if is_due := occasion != self._removals_tried_for:
             self._removals_tried_for = occasion
             self._chunks.retry_removals()
-        self._chunks.tidy(self._round.remove)
+        if self._chunks.tidy(self._round.remove) or is_due:
+            self._chunks.forget_expired(self._round.with_old_versions)
 
     async def _move_excess(self) -> None:
         # Recorders are separate processes, so this process has not counted the chunks that they wrote.

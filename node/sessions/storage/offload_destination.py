@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.exits import CommandError, reason
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.versions import may_keep_versions
 from node.store.chunks.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
 from pipeline import durable
 
@@ -95,6 +96,14 @@ class OffloadDestination:
 
     def remove(self, name: str) -> None:
         self._call(partial(self._store.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
+
+    def may_keep_versions(self) -> bool:
+        return may_keep_versions(self._store)
+
+    def old_versions(self, prefix: str) -> set[str] | None:
+        if not may_keep_versions(self._store):
+            return set()
+        return self._call(partial(self._store.old_versions, prefix), "the versions at store.chunks_to cannot be listed")
 
     def warnings(self) -> list[str]:
         from node.objectstore.backends import warnings_of

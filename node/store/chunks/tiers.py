@@ -3,6 +3,7 @@
     HOME/moved/ab/ab…           a note for each offloaded chunk: its size, and the name of its object
     HOME/moved/ab/ab….sending   the same for an upload that has not been verified
     HOME/moved/ab/ab….gone      the same for a deleted chunk whose object is still to be removed
+    HOME/moved/ab/ab….expiring  the same for a removed object of which a bucket may keep noncurrent versions
 
 Metadata queries, such as whether chunks exist, use the notes; only reading a chunk contacts the destination. A chunk is
 read back from the destination before its note is written, and the note is written before the local file is deleted.
@@ -34,6 +35,7 @@ RECENT: Final = 2
 """The number of fetched chunks that are cached, because the parts of one chunk are requested in sequence."""
 FETCH_ATTEMPTS: Final = 3
 _GONE: Final = ".gone"
+_EXPIRING: Final = ".expiring"
 _SENDING: Final = ".sending"
 
 
@@ -210,6 +212,21 @@ class TieredChunks(ChunkFiles):
         """Yield the deleted chunks whose objects are still at the destination."""
         return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder, _GONE))
 
+    def awaiting_expiry(self) -> Iterator[Digest]:
+        """Yield the deleted chunks of which the destination may keep noncurrent versions."""
+        return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder, _EXPIRING))
+
+    def mark_expiring(self, digest: Digest) -> None:
+        """Record that a deleted chunk's object was removed from a bucket that may keep versions of it."""
+        self._note(digest, _GONE).rename(self._note(digest, _EXPIRING))
+
+    def forget_expired(self, remaining: Callable[[set[str]], set[str]]) -> None:
+        """Remove the notes of expired objects. `remaining` selects the others. Raises ChunksUnavailableError."""
+        notes = (self._note(digest, _EXPIRING) for digest in self.awaiting_expiry())
+        by_name = {noted.name: note for note in notes if (noted := _read_note(note))}
+        for name in by_name.keys() - remaining(set(by_name)) if by_name else ():
+            by_name[name].unlink(missing_ok=True)
+
     def scrub(self, progress: Callable[[int, int], None] | None = None) -> Iterator[Damage]:
         """Scrub the local chunks, then fetch and check the offloaded ones. Count unreachable ones in `unreached`."""
         yield from super().scrub(progress)
@@ -353,7 +370,7 @@ def _read_note(note: Path) -> MovedChunk | None:
     except FileNotFoundError:
         return None
     except ValueError:
-        is_deleted = note.suffix == _GONE
+        is_deleted = note.suffix in {_GONE, _EXPIRING}
         remedy = (
             f"run `rm {shell_word(note)}`, which leaves its object there" if is_deleted else "run `lucid-node scrub`"
         )

@@ -1,7 +1,7 @@
 """An S3 server in memory that can misbehave on request. botocore checks every signature.
 
-Source: Amazon S3 API Reference (PutObject, GetObject, DeleteObject, ListObjectsV2, GetBucketVersioning, "Error
-responses").
+Source: Amazon S3 API Reference (PutObject, GetObject, DeleteObject, ListObjectsV2, GetBucketVersioning,
+ListObjectVersions, "Error responses"), and "Deleting objects from versioning-suspended buckets".
 """
 
 import re
@@ -72,7 +72,11 @@ class FakeS3:
     port: int = 0
     keys: BucketKeys = KEYS
     region: str = "us-east-1"
-    is_versioned: bool = False
+    versioning: str = ""
+    """Empty, "Enabled" or "Suspended". Uploads get a version ID regardless, as at Cloudflare R2."""
+    versioned: set[str] = field(default_factory=set)
+    """The keys whose current object was stored while versioning was enabled."""
+    noncurrent: set[str] = field(default_factory=set)
     requires_checksum: bool = False
     page_size: int = 1000
     objects: dict[str, bytes] = field(default_factory=dict)
@@ -115,8 +119,10 @@ class FakeS3:
     def _serve(self, request: Request) -> Reply:
         key, query = request.key, dict(parse_qsl(urlsplit(request.target).query, keep_blank_values=True))
         if "versioning" in query:
-            status = "<Status>Enabled</Status>" if self.is_versioned else ""
+            status = f"<Status>{self.versioning}</Status>" if self.versioning else ""
             return Reply(200, f"<VersioningConfiguration {NAMESPACE}>{status}</VersioningConfiguration>".encode())
+        if "versions" in query:
+            return self._versions(query)
         if not key:
             return self.listing(query)
         if request.method == "PUT":
@@ -125,14 +131,36 @@ class FakeS3:
                 return error(400, "InvalidRequest", Message="Content-MD5 is required with Object Lock parameters")
             if checksum not in {None, b64encode(md5(request.body).digest()).decode()}:
                 return error(400, "BadDigest")
+            self._supersede(key)
             self.objects[key] = request.body
-            return Reply(200, b"", etag(request.body) | ({"x-amz-version-id": "3HL4kqtJ"} if self.is_versioned else {}))
+            if self.versioning == "Enabled":
+                self.versioned.add(key)
+            return Reply(200, b"", etag(request.body) | {"x-amz-version-id": "3HL4kqtJ"})
         if request.method == "DELETE":
+            self._supersede(key)
             self.objects.pop(key, None)
-            return Reply(204)
+            return Reply(204, b"", {"x-amz-delete-marker": "true"} if self.versioning else {})
         return (
             Reply(200, self.objects[key], etag(self.objects[key])) if key in self.objects else error(404, "NoSuchKey")
         )
+
+    def _supersede(self, key: str) -> None:
+        if key in self.versioned or (key in self.objects and self.versioning == "Enabled"):
+            self.noncurrent.add(key)
+        self.versioned.discard(key)
+
+    def _versions(self, query: Mapping[str, str]) -> Reply:
+        every = sorted({*self.objects, *self.noncurrent})
+        keys = [key for key in every if key.startswith(query["prefix"]) and key > query.get("key-marker", "")]
+        page = keys[: self.page_size]
+        parts = [f"<EncodingType>url</EncodingType><IsTruncated>{str(page != keys).lower()}</IsTruncated>"]
+        parts += [f"<NextKeyMarker>{quote_plus(page[-1])}</NextKeyMarker>"] if page != keys else []
+        for key in page:
+            kind = "Version" if key in self.objects else "DeleteMarker"
+            parts.append(f"<{kind}><Key>{quote_plus(key)}</Key><IsLatest>true</IsLatest></{kind}>")
+            if key in self.noncurrent:
+                parts.append(f"<Version><Key>{quote_plus(key)}</Key><IsLatest>false</IsLatest></Version>")
+        return Reply(200, f"<ListVersionsResult {NAMESPACE}>{''.join(parts)}</ListVersionsResult>".encode())
 
     def listing(self, query: Mapping[str, str]) -> Reply:
         after = bytes.fromhex(query.get("continuation-token", "").removeprefix("1/+=")).decode()

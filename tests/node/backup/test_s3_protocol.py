@@ -320,17 +320,18 @@ def test_virtual_hosted_addressing_puts_the_bucket_in_the_host_name(remote: Remo
 
 def test_versioning_is_detected_without_permission_to_query_it(s3: FakeS3) -> None:
     s3.intercept = lambda request: error(403, "AccessDenied") if "versioning" in request.target else None
-    for s3.is_versioned in (False, True):
+    for s3.versioning in ("", "Enabled", "Suspended"):
         with closing(bucket(s3.port)) as store:
             store.put("name", b"data")
-            assert len(store.warnings()) == s3.is_versioned
+            store.remove("name")
+            assert len(store.warnings()) == bool(s3.versioning)
 
 
 def test_backup_signs_for_the_configured_region_and_warns_of_versioning(
     recorded: str, typed: Typed, home: Path, s3: FakeS3, tmp_path: Path
 ) -> None:
     (tmp_path / "keys").write_text("\n".join(KEYS))
-    s3.region, s3.is_versioned = "Europe", True
+    s3.region, s3.versioning = "Europe", "Enabled"
     Home(home).write_settings(
         {"backup_to": s3.url, "backup_keys_file": str(tmp_path / "keys"), "backup_region": "Europe"}
     )
