@@ -192,8 +192,12 @@ class RecordingBackup:
             return session, chunk, False, None
         try:
             self._series.put(self._store, self._series.chunk(chunk.file), _read_intact(chunk.file, sources))
+            if self._series.chunk_id(chunk.file) in self.stored[self._series]:  # the disk has damaged it before
+                self._series.get(self._store, self._series.chunk(chunk.file))
         except UnreadableError as error:
             return session, chunk, False, str(error)
+        except (ObjectNotFoundError, ObjectChangedError):
+            return session, chunk, False, f"cannot be repaired at {self._store.title}: replace that disk"
         return session, chunk, not former, ""
 
     def storage_faults(self) -> list[str]:

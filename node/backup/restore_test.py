@@ -1,25 +1,31 @@
 """A restore test: the newest snapshot is restored into a scratch directory, opened, and compared record by record.
 
-The test deletes nothing at the destination. It notes damaged objects, and the next backup checks and uploads them
-again.
+The chunks that have gone unchecked longest are read back. The test deletes nothing at the destination. It notes damaged
+objects, and the next backup checks and uploads them again.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Final
 
 from consensus.ids import Digest, Millis, SessionId
+from node.backup.checks.read_back import ReadBack, StoredChunk
+from node.backup.checks.results import CheckScope
+from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.destinations.cache import DAMAGED, DestinationCache
-from node.backup.destinations.destination import DestinationKey
+from node.backup.destinations.cache import DAMAGED
+from node.backup.destinations.destination import DestinationKey, recognize
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
 from node.backup.destinations.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.destinations.vaults import OpenedSeries, has_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
-from node.backup.last_run import load_backup_status, save_backup_status, save_check
+from node.backup.last_run import save_check, update_backup_status
 from node.backup.local_lock import backup_lock
+from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.recordings import FaultReport
@@ -29,8 +35,7 @@ from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home
 from node.home.layout import remove_tree
-from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import ObjectNotFoundError
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.sessions.backup_receipts import load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_restore_test import check_exported_keys
@@ -81,69 +86,91 @@ class RestoreTest:
         held: Secrets,
         opened: OpenedSeries,
         store: ObjectStore,
-        *,
-        append_only: bool = False,
+        options: BackupOptions,
+        scope: CheckScope,
     ) -> None:
         self._source = source
         self._held = held
         self._opened = opened
-        self._store = store
-        self._locks = DestinationLocks(store, DestinationKey.of(held), None, append_only=append_only)
-        self._locator = ChunkLocator(store, opened.secrets)
-        self._faults = FaultReport()
-        self._damaged = set[str]()
+        self._store = MeteredStore(store)
+        self._known = recognize(source.paths, held, store)
+        self.key = self._known.key
+        self._is_daily = scope is CheckScope.DAILY
+        self._locks = DestinationLocks(store, DestinationKey.of(held), None, append_only=options.append_only)
+        budget = None if isinstance(store, DirectoryObjectStore) else options.check_bytes or BackupOptions().check_bytes
+        self._read_back = ReadBack(self._known.folder, scope, budget)
+        self._found_before: set[str] | None = None
+        """The damaged and missing objects of this test's earlier runs."""
 
-    def run(self, *, whole: bool, progress: ProgressCallback) -> RestoreTestResult:
-        """Restore this machine's newest snapshot, with all chunks or one per master key. Raises CommandError.
+    def run(self, progress: ProgressCallback) -> RestoreTestResult:
+        """Restore this machine's newest snapshot, and store the result. Raises CommandError.
 
-        Any damage, found now or earlier, extends the test to all chunks: a backup repairs only what was reported.
+        A second run, after a repair, leaves out the chunks that the first found intact.
         """
         paths = self._source.paths
-        known = DestinationCache(paths, self._store)
-        made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
+        known = self._known
+        self._locator = ChunkLocator(self._store, self._opened.secrets)
+        self._faults = FaultReport()
+        self._damaged = set[str]()
+        self._missing = set[str]()
         with backup_lock(paths), self._locks.reading():
-            known.take_listing()
-            whole = whole or bool(known.read_note(DAMAGED))
+            listing = known.take_listing()
+            self._noted = set(known.read_note(DAMAGED))
             catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._opened.secrets))
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
-                limit_receipt(paths.state, self._store.title, ())
+                limit_receipt(paths.state, self.key, ())
                 if known.marker_id() is not None:  # else the name may be mistyped
-                    self._record_failure("no snapshot was found")
+                    self._read_back.abandon()
+                    self._record("no snapshot was found")
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
             for name in StoredTombstones(self._store, catalog.series).damaged:
                 self._report(ObjectChangedError(name, self._store.title), "a list of deletions")
-            restorable = frozenset[SessionId]()
+            self._noted |= catalog.damaged.keys() & known.cached_snapshots()  # a backup repairs them from the cache
             self._check_choice(catalog)
-            scratch = Home(paths.state / "drill")
-            remove_tree(scratch.path)
             try:
-                records = restore_records(scratch, self._opened.secrets, self._store, names[-1])
-                made = replace(made, at=records.copy.at)
-                scratch.config()
-                for file in self._source.checks.damaged(scratch.path):
-                    self._faults.add(f"{paths.root / file.relative_to(scratch.path)} was damaged when it was backed up")
-                if has_store(scratch.store):
-                    with read_only(scratch.store) as copied:
-                        made = self._compare(copied, records, whole=whole, progress=progress)
-                        restorable = self._restorable(copied, records)
-            except ObjectChangedError as error:
-                self._report(error, "the records")
-                self._read_listed_objects(catalog)
-            except NoSpaceError as error:
-                raise UnavailableError(str(error)) from error
+                made, restorable = self._restore(catalog, names[-1], progress)
+                if self._faults.count and not catalog.series_of(names[-1]).list_snapshots(self._store):
+                    self._damaged.clear()
+                    raise UnavailableError(f"{known.label} was disconnected during the check: connect it again")
             finally:
-                with reporting_failure(paths.root, "backup-check", f"the test copy {scratch.path} cannot be removed"):
-                    remove_tree(scratch.path)
-                known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
-            limit_receipt(paths.state, self._store.title, restorable)
-            if self._faults.count:
-                self._record_failure(next(iter(self._faults.messages())))
-            else:
-                self._record_success(restorable)
-                save_backup_status(paths.state, replace(load_backup_status(paths.state), drilled=made.at))
+                known.save_note(DAMAGED, sorted(self._noted | self._damaged))
+            limit_receipt(paths.state, self.key, restorable)
+            self._record(next(iter(self._faults.messages()), ""))
+            if not self._faults.count:
+                self._record_success(restorable, made.at)
+                if listing and self._is_daily:
+                    known.save_listing(listing)
         return replace(made, faults=tuple(self._faults.messages()))
+
+    def _restore(
+        self, catalog: SnapshotCatalog, name: str, progress: ProgressCallback
+    ) -> tuple[RestoreTestResult, frozenset[SessionId]]:
+        """Restore a snapshot into the scratch directory, and return the result and the sessions that are complete."""
+        paths = self._source.paths
+        made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
+        scratch = Home(paths.state / "drill")
+        remove_tree(scratch.path)
+        try:
+            records = restore_records(scratch, self._opened.secrets, self._store, name)
+            made = replace(made, at=records.copy.at)
+            scratch.config()
+            for file in self._source.checks.damaged(scratch.path):
+                self._faults.add(f"{paths.root / file.relative_to(scratch.path)} was damaged when it was backed up")
+            if has_store(scratch.store):
+                with read_only(scratch.store) as copied:
+                    return self._compare(copied, records, progress), self._restorable(copied, records)
+        except ObjectChangedError as error:
+            self._report(error, "the records")
+            self._read_listed_objects(catalog)
+        except NoSpaceError as error:
+            raise UnavailableError(str(error)) from error
+        finally:
+            with reporting_failure(paths.root, "backup-check", f"the test copy {scratch.path} cannot be removed"):
+                remove_tree(scratch.path)
+        self._read_back.abandon()
+        return made, frozenset()
 
     def _read_listed_objects(self, catalog: SnapshotCatalog) -> None:
         """Check all pieces and chunks, because reading the records stops at the first damage."""
@@ -155,20 +182,27 @@ class RestoreTest:
                 self._report(error, "stored data")
 
         for series in catalog.series:
-            listed = series.objects(self._store, "pieces") | series.objects(self._store, "chunks")
+            listed = series.objects(self._store, "pieces")
+            if not self._is_daily:  # that one reads the chunks after its repair, within its limits
+                listed |= series.objects(self._store, "chunks")
             for _ in as_finished(read, sorted(listed.keys() - self._damaged)):
                 pass
 
-    def _record_failure(self, fault: str) -> None:
-        title = self._store.title
-        warning = f"{title} failed its check of {format_time(wall_ms())} ({fault}): back up there again"
-        save_check(self._source.paths.state, title, warning)
+    def _record(self, fault: str) -> None:
+        paths = self._source.paths
+        warning = f"{self._known.label} failed its check of {format_time(wall_ms())} ({fault}): back up there again"
+        save_check(paths.state, self.key, warning if fault else None)
+        found = self._damaged | self._missing
+        repaired = None if self._found_before is None else len(self._found_before - found)
+        self._found_before = found.union(self._found_before or ())
+        with reporting_failure(paths.root, "backup-coverage", "the progress of a backup check cannot be saved"):
+            self._read_back.save(fault, repaired, self._store.received)
 
-    def _record_success(self, restorable: frozenset[SessionId]) -> None:
+    def _record_success(self, restorable: frozenset[SessionId], snapshot_at: Millis) -> None:
         """Also count the sessions that were withdrawn while the destination's disk was not mounted."""
         state = self._source.paths.state
-        save_check(state, self._store.title, None)
-        if (receipt := load_receipt(state, self._store.title)) is not None:
+        update_backup_status(state, self.key, drilled=snapshot_at)
+        if (receipt := load_receipt(state, self.key)) is not None:
             save_receipt(state, replace(receipt, complete=restorable & receipt.present))
 
     def _restorable(self, copied: Reader, records: RestoredRecords) -> frozenset[SessionId]:
@@ -199,43 +233,82 @@ class RestoreTest:
                 for fault in choose(catalog).faults:
                     self._faults.add(fault)
 
-    def _compare(
-        self, copied: Reader, records: RestoredRecords, *, whole: bool, progress: ProgressCallback
-    ) -> RestoreTestResult:
-        at = records.copy.at
-        locator = self._locator
-        count = copied.count("sessions")
-        stored = absent = done = total = 0
+    def _compare(self, copied: Reader, records: RestoredRecords, progress: ProgressCallback) -> RestoreTestResult:
+        stored = absent = 0
         for file, _ in chunks_in(copied):
-            size = locator.size(file)
-            stored = stored + (size is not None)
-            absent = absent + (size is None)
-            total = total + (size or 0)
-        kept = (loaded for session in sessions(copied) if (loaded := load(copied, session)) is not None)
-
-        def read(chunk: Chunk) -> bytes | None:
-            return self._read(chunk.file, chunk.name, is_reported=False)  # the full pass reports it
-
-        def has(chunk: Chunk) -> bool:
-            return locator.size(chunk.file) is not None
-
-        tried = check_exported_keys(at, self._store.title, self._opened.secrets, self._held, kept, read, has)
-        faults = (*tried.faults, *report_missing_chunks(records, stored, absent))
-        whole = whole or bool(faults or locator.damaged or self._damaged or self._lacking(copied, records))
-        for fault in faults:
+            if self._locator.size(file) is not None:
+                stored += 1
+            else:
+                absent += 1
+                if records.with_recordings:
+                    self._missing.add(self._opened.series.chunk(file))
+        self._read_back.keep_only(self._stored_chunks(copied), len(self._missing))
+        self._check_noted_chunks(copied)
+        for fault in (*self._check_session_keys(copied, records), *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
+        # A fault that cannot be repaired must not make every daily check read everything.
+        is_old = self._is_daily and self._read_back.is_failure_explored
+        if not is_old and (self._faults.count or self._lacking(copied, records)):
+            self._read_back.widen()
+        self._read_back.read(
+            lambda: (chunk for chunk in self._stored_chunks(copied) if chunk.name not in self._damaged),
+            self._is_intact,
+            self._store.received,
+            progress,
+        )
         if absent and not records.with_recordings and self._source.needs_recordings:
             self._faults.add(
                 f"{format_count(absent, 'chunk')} of recordings left out of this backup: "
                 "include them with --chunks, or with chunks = true under [backup]"
             )
-        opened = 0 if whole else tried.opened
-        for data in as_finished(lambda chunk: self._read(*chunk), chunks_in(copied) if whole else ()):
-            opened += data is not None
-            progress(done := done + len(data or b""), total)
         since = self._compare_with_local(copied)
         deleted = sessions_in(copied, DELETIONS) & sessions_in(copied, "sessions")
-        return RestoreTestResult(at, count, since, opened, absent, (), len(deleted), stored)
+        count, read = copied.count("sessions"), self._read_back.count_read()
+        return RestoreTestResult(records.copy.at, count, since, read, absent, (), len(deleted), stored)
+
+    def _check_noted_chunks(self, copied: Reader) -> None:
+        """Report the chunks that are known to be damaged. A daily check leaves reading them to its repair."""
+        for chunk in self._stored_chunks(copied) if self._noted else ():
+            if chunk.name in self._noted:
+                self._read_back.mark_damaged(chunk.name)
+                if self._is_daily:
+                    self._locator.damaged.add(chunk.file)
+                    self._report(ObjectChangedError(chunk.name, self._store.title), chunk.title)
+                else:
+                    self._read_back.widen()
+
+    def _check_session_keys(self, copied: Reader, records: RestoredRecords) -> tuple[str, ...]:
+        """Derive the keys of every session, and decrypt one recording for each master key. Return the faults."""
+
+        def read(chunk: Chunk) -> bytes | None:
+            for stored in self._locate(chunk.file, chunk.name):
+                try:
+                    sealed = fetch_piece(stored.series, self._store, stored.name)
+                except ObjectChangedError:  # the read-back reports it, with its session
+                    self._read_back.mark_damaged(stored.name)
+                    self._read_back.widen()
+                else:
+                    self._read_back.mark_read(stored.name)
+                    self._noted.discard(stored.name)
+                    return sealed
+            return None
+
+        def has(chunk: Chunk) -> bool:
+            return chunk.file not in self._locator.damaged and self._locator.size(chunk.file) is not None
+
+        deleted = sessions_in(copied, DELETIONS)
+        kept = filter(None, (load(copied, session) for session in sessions(copied) if session not in deleted))
+        title = self._store.title
+        return check_exported_keys(records.copy.at, title, self._opened.secrets, self._held, kept, read, has).faults
+
+    def _stored_chunks(self, copied: Reader) -> Iterator[StoredChunk]:
+        for file, title in chunks_in(copied):
+            yield from self._locate(file, title)
+
+    def _locate(self, file: Digest, title: str) -> Iterator[StoredChunk]:
+        """Yield a chunk's object under the newest master key that has one."""
+        for series, size in islice(self._locator.locate(file), 1):
+            yield StoredChunk(file, title, series, series.chunk(file), max(size, 1))  # an emptied object is read too
 
     def _compare_with_local(self, copied: Reader) -> int:
         """Report records that differ from this node's, and return the number of sessions that only this node has."""
@@ -247,24 +320,18 @@ class RestoreTest:
                 self._faults.add("the snapshot's session records differ from those of this node")
             return max(0, ours.count("sessions") - copied.count("sessions"))
 
-    def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:
-        """Fetch a sealed chunk; return None if it is absent or damaged."""
-        for series, _ in self._locator.locate(file):
-            name = series.chunk(file)
-            try:
-                return series.get(self._store, name)
-            except (ObjectNotFoundError, ObjectChangedError) as error:
-                self._locator.damaged.add(file)
-                if is_reported:
-                    self._report(
-                        error
-                        if isinstance(error, ObjectChangedError)
-                        else ObjectChangedError(name, self._store.title, "is gone"),
-                        title,
-                    )
-                break
-        return None
+    def _is_intact(self, chunk: StoredChunk) -> bool:
+        try:
+            fetch_piece(chunk.series, self._store, chunk.name)
+        except ObjectChangedError as error:
+            self._locator.damaged.add(chunk.file)
+            self._report(error, chunk.title)
+            return False
+        self._noted.discard(chunk.name)
+        return True
 
     def _report(self, error: ObjectChangedError, title: str) -> None:
         self._faults.add(f"{title}: {error}")
         self._damaged.add(error.name)
+        if error.name not in self._noted:
+            self._read_back.widen()

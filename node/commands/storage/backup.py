@@ -33,6 +33,7 @@ from node.net.endpoints import Endpoint
 from node.objectstore.backends import ObjectStore
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
+from pipeline.clock import wall_ms
 
 # The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
 Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
@@ -212,6 +213,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
 @_with_destination
 def check_backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
+    from node.backup.checks.results import CheckScope, check_summary, describe_coverage
     from node.backup.restore_test import RestoreTest, lacks_vault
     from node.lost_files import BACKUP_CHECKS
 
@@ -222,9 +224,10 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
         series = OpenedSeries(SnapshotSeries.of(held), held, seal_vault(held, None))
     else:
         series = _open_backup(args, store, held)
-    trial = RestoreTest(source, held, series, store, append_only=_settings(args, home).backup_append_only)
+    options = options_from_config(home, _settings(args, home))
+    trial = RestoreTest(source, held, series, store, options, CheckScope.FULL if args.all else CheckScope.SAMPLE)
     with erasing_afterwards(home, held, console.warn):
-        drill = trial.run(whole=args.all, progress=_progress(console, "fetched"))
+        drill = trial.run(_progress(console, "fetched"))
     if drill.faults:
         console.say(
             f"NOT SAFE: {store.title} would not restore everything. "
@@ -242,11 +245,16 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
             f"{drill.chunks} of {format_count(drill.stored, 'chunk')} decrypted, {drill.absent} not in the backup."
         )
         if drill.chunks < drill.stored:
-            console.say("That is a sample: --all reads every chunk.")
+            console.say("That is a sample of those unchecked longest: --all reads every chunk.")
         if drill.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
+    check = check_summary(home.backups, trial.key, wall_ms())
+    if check["percent"] is not None:
+        console.say(f"Coverage: {describe_coverage(check['percent'])}.")
     same_disk = _report_same_disk(home, store, console)
-    console.result({"place": store.title, "ok": not drill.faults, "same_disk": same_disk, **asdict(drill)})
+    console.result(
+        {"place": store.title, "ok": not drill.faults, "same_disk": same_disk, "check": check, **asdict(drill)}
+    )
     return NO if drill.faults else DONE
 
 
@@ -481,7 +489,7 @@ def _define_check(parser: CommandParser) -> None:
     parser.add_argument(
         "--all",
         action="store_true",
-        help="check every recording (default: one for each master key, and all if there is damage)",
+        help="check every recording (default: a sample of those unchecked longest, and all if there is damage)",
     )
     parser.keep_abbreviations("--all")
 

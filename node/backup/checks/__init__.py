@@ -1,0 +1,1 @@
+"""Reading backups back: what to read next, the stored results, and repair."""
