@@ -1,7 +1,6 @@
 """The viewer and `connect` make the same decisions about circuits, and read each other's streams."""
 
 import json
-import subprocess
 from random import Random
 
 import pytest
@@ -9,15 +8,9 @@ import pytest
 from node.sharing.circuits.choice import TICK_MS, CircuitChoice
 from node.sharing.circuits.messages import PIECE_BYTES, CircuitMessage, CircuitMessageType
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from tests.page.build import NODE
-from tests.viewer.build import bundle
+from tests.viewer.scripts import run
 
 pytestmark = pytest.mark.component
-
-
-def run(module, script):
-    source = f"{bundle(module, '--format=iife', '--global-name=viewer')}\n{script}"
-    return json.loads(subprocess.run([NODE], input=source, check=True, stdout=subprocess.PIPE, text=True).stdout)
 
 
 def history(seed):

@@ -5,11 +5,17 @@ import { emit, on, visit } from "../visit/state.ts"
 const STALE_MS = 2000
 /** How fast a delay that has become permanent is accepted as normal. */
 const DRIFT = 0.1
+/** The most that is accepted in this way. Without a limit, a lag that grows slowly would never be marked. */
+const ACCEPTED_MS = 3000
+/** How fast the two clocks may diverge. */
+const CLOCK_SKEW = 0.001
 const CHECK_MS = 200
 
 /** The time of the frame on the canvas; -Infinity while one is awaited, and null before there is any video. */
 export let newest: number | null = null
 /** The smallest difference between our clock and a frame's time. */
+let bestDelay = Infinity
+/** The difference that counts as normal now. */
 let minDelay = Infinity
 
 export function isStale(): boolean {
@@ -18,14 +24,16 @@ export function isStale(): boolean {
 }
 
 function awaitVideo(): void {
-  minDelay = Infinity
+  bestDelay = minDelay = Infinity
   newest = -Infinity
 }
 
 /** Note that the frame with this number and time is on the canvas. */
 export function noteFrame(number: number, time: number): void {
   const delay = performance.now() - time
-  minDelay = Math.min(minDelay + DRIFT * Math.min(500, time - (newest ?? time)), delay)
+  const stepMs = Math.min(500, time - (newest ?? time))
+  bestDelay = Math.min(bestDelay + CLOCK_SKEW * stepMs, delay)
+  minDelay = Math.min(minDelay + DRIFT * stepMs, bestDelay + ACCEPTED_MS, delay)
   if (time !== newest) emit("drawn", number, delay - minDelay) // a video element is drawn repeatedly
   newest = time
   check()

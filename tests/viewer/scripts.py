@@ -1,0 +1,13 @@
+"""Runs a script against one module of the viewer, in Node.js."""
+
+import json
+import subprocess
+
+from tests.page.build import NODE
+from tests.viewer.build import bundle
+
+
+def run(module, script):
+    """Return the JSON that `script` prints. The module's exports are in `viewer`."""
+    source = f"{bundle(module, '--format=iife', '--global-name=viewer')}\n{script}"
+    return json.loads(subprocess.run([NODE], input=source, check=True, stdout=subprocess.PIPE, text=True).stdout)
