@@ -13,7 +13,6 @@ from node.admin_log.entries import SUCCEEDED, decode_entry
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.alerts.state import HEALTH_STATE, load_health_state
-from node.backup.destinations.cache import DESTINATION_IDS
 from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
 from node.backup.paths import FileChecks
 from node.console import shell_word
@@ -23,6 +22,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import NETWORK
 from node.payouts.batches.inbox import SIGNED_BATCH
 from node.payouts.stages.stage_change import APPLIED, APPLIED_STAGES, OUTDATED
+from node.sessions.backup_destinations import DESTINATION_IDS
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.parts import NOT_IN_SNAPSHOTS

@@ -9,11 +9,10 @@ from node.alerts.state import HEALTH_STATE
 from node.backup.destinations.cache import (
     CACHED_SNAPSHOT,
     DESTINATION_ACCESS,
-    DESTINATION_IDS,
     DESTINATION_NOTE,
     WRITTEN_SNAPSHOTS,
 )
-from node.backup.last_run import BACKUP_STATUS, FAILED_CHECKS
+from node.backup.last_run import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
 from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
@@ -33,6 +32,7 @@ from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
 from node.payouts.stages.stage_change import APPLIED_STAGES
 from node.search.index_files import SEARCH_REVISION
+from node.sessions.backup_destinations import DESTINATION_IDS, NAMED_DESTINATIONS
 from node.sessions.backup_receipts import RECEIPT
 from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.storage.offload import OFFLOAD_POSITION
@@ -60,6 +60,8 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     CONTACTS,
     DESTINATION_ACCESS,
     DESTINATION_IDS,
+    NAMED_DESTINATIONS,
+    DESTINATION_STATUS,
     DESTINATION_NOTE,
     DUE_PERIODS,
     EXTRA_TORRC,

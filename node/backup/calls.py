@@ -21,6 +21,7 @@ class ErasureRow(TypedDict):
     """What remains of the deleted sessions at one destination."""
 
     place: Annotated[str, "The destination."]
+    label: NotRequired[Annotated[str, "The same, with its name if it has been given one or shares its path."]]
     remaining: Annotated[list[str], "The deleted sessions that it may still hold."]
     reason: Annotated[str, "Why they remain."]
     until: Annotated[str, "The event that removes them."]

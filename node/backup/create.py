@@ -22,11 +22,12 @@ from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import Coverage, SessionInventory
 from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.destinations.locks import DestinationLocks, LockedError
+from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.destinations.snapshots import StoredSnapshot
 from node.backup.destinations.vaults import store_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
-from node.backup.last_run import load_backup_status, save_backup_status, save_check
+from node.backup.last_run import save_check, update_backup_status
 from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.paths import BackupPaths, BackupSource
@@ -37,6 +38,7 @@ from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import is_outdated, open_for_reading
@@ -133,6 +135,7 @@ class BackupResult:
     """The number of sessions in the snapshot that have ended and are not deleted."""
     unfinished: int
     """The number of those that have not ended."""
+    destination: Destination
 
 
 def back_up(
@@ -197,7 +200,7 @@ class _BackupRun:
         pieces = series.objects(store, "pieces")
         formers = [former for former in catalog.series[1:] if former.name not in self._retired or catalog.names(former)]
         stored = {series: chunks} | {former: list_chunks(former, store) for former in formers}
-        receipt = load_receipt(self._paths.state, store.title)
+        receipt = load_receipt(self._paths.state, self._known.key)
         if self._options.chunks is None:
             wanted = includes_recordings(receipt, has_network=self._has_network, has_chunks=any(stored.values()))
             self._options = replace(self._options, chunks=wanted)
@@ -233,8 +236,10 @@ class _BackupRun:
         closed = len(inventory.closed() - self._deleted)
         unfinished = len(inventory.sessions.keys() - self._deleted - self._broken) - closed
         if not faults and (self._options.chunks or not still):
-            save_check(self._paths.state, store.title, None)
-        return BackupResult(copy, name, sent, left_out, removed, faults, warnings, closed, unfinished)
+            save_check(self._paths.state, self._known.key, None)
+        return BackupResult(
+            copy, name, sent, left_out, removed, faults, warnings, closed, unfinished, self._known.destination
+        )
 
     def _listing_key(self) -> list[str]:
         """Return the names that change whenever another machine adds or removes chunks."""
@@ -254,7 +259,7 @@ class _BackupRun:
         self, inventory: SessionInventory, recordings: RecordingBackup, present: frozenset[SessionId]
     ) -> None:
         receipt = BackupReceipt(
-            self._store.title,
+            self._known.key,
             self._at,
             append_only=self._options.append_only,
             with_recordings=bool(self._options.chunks),
@@ -459,18 +464,16 @@ def back_up_and_record(
     source: BackupSource, secrets: Secrets, store: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
-    account = replace(load_backup_status(source.paths.state), tried=wall_ms())
+    state, tried = source.paths.state, wall_ms()
     try:
         made = back_up(source, secrets, store, options, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        save_backup_status(source.paths.state, replace(account, trouble=why[:2000]))
+        update_backup_status(state, key_at(state, store.title), tried=tried, trouble=why[:2000])
         raise
     at = made.copy.at
     trouble = "; ".join(made.faults[:3])[:2000]
-    save_backup_status(
-        source.paths.state, replace(account, made=at, tried=at, place=store.title[:4096], trouble=trouble)
-    )
+    update_backup_status(state, made.destination.key, made=at, tried=at, place=store.title[:4096], trouble=trouble)
     return made

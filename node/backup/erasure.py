@@ -3,32 +3,36 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
-from consensus.ids import SessionId
+from consensus.ids import Millis, SessionId
 from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache, check_access, location_of, used_locations
+from node.backup.destinations.cache import DestinationCache, check_access
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.presence import all_destinations
 from node.backup.destinations.repository import SnapshotSeries
-from node.backup.known_destinations import known_destinations, open_known
-from node.backup.last_run import load_backup_status
+from node.backup.known_destinations import KnownDestination, known_destinations, open_known
 from node.backup.local_lock import BackupRunningError, erasure_lock
 from node.backup.paths import BackupPaths
+from node.backup.receipts import write_receipt
 from node.console import format_count
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore, warnings_of
 from node.objectstore.errors import DeleteRefusedError
-from node.sessions.backup_receipts import load_receipt, withdraw_sessions
+from node.sessions.backup_destinations import Destination
+from node.sessions.backup_receipts import BackupReceipt, load_receipt, unrecorded_backup_time, withdraw_sessions
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
 
+_UNTIL_REACHED: Final = "the next backup there, or until a running node reaches it"
 _UNTIL_ALLOWED: Final = "you run `lucid-node backup --no-append-only` there with permission to delete"
 
 
@@ -36,7 +40,7 @@ _UNTIL_ALLOWED: Final = "you run `lucid-node backup --no-append-only` there with
 class DestinationErasure:
     """What remains of the deleted sessions at one destination, apart from their signed records."""
 
-    title: str
+    destination: Destination
     remaining: frozenset[SessionId] = frozenset()
     reason: str = ""
     until: str = ""
@@ -48,14 +52,20 @@ class DestinationErasure:
     def message(self) -> str:
         """The result as one sentence."""
         if not self.remaining:
-            return f"The backup at {self.title} keeps only the signed records."
+            return f"The backup at {self.destination.label} keeps only the signed records."
         count = format_count(len(self.remaining), "deleted session")
-        return f"The backup at {self.title} may hold {count} until {self.until} ({self.reason})."
+        return f"The backup at {self.destination.label} may hold {count} until {self.until} ({self.reason})."
 
     def row(self) -> ErasureRow:
         """Return the result as JSON fields."""
         remaining = sorted(session.hex() for session in self.remaining)
-        return {"place": self.title, "remaining": remaining, "reason": self.reason, "until": self.until}
+        return {
+            "place": self.destination.location,
+            "label": self.destination.label,
+            "remaining": remaining,
+            "reason": self.reason,
+            "until": self.until,
+        }
 
 
 def has_destinations(home: Home) -> bool:
@@ -88,32 +98,43 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
     destinations = known_destinations(home)
     if not destinations or not has_store(home.store):
         return []
-    paths = BackupPaths.of(home)
-    results = []
     with open_for_reading(home.records) as reader:
-        for config in destinations if reader.count(DELETIONS) else ():
-            result = DestinationErasure(config.backup_to, _possibly_stored(paths, config.backup_to, reader))
-            try:
-                check_access(paths.state)
-                with open_known(home, config) as store, erasure_lock(paths):
-                    result = _erase(paths, secrets, reader, store, result, append_only=config.backup_append_only)
-            except BackupRunningError:
-                result = replace(result, reason="a backup is running", until="that backup ends", is_temporary=True)
-            except DeleteRefusedError as error:
-                result = replace(result, reason=str(error), until=_UNTIL_ALLOWED)
-            except (CommandError, OSError) as error:
-                until = "the next backup there, or until a running node reaches it"
-                result = replace(result, reason=str(error), until=until, is_temporary=True)
-            results.append(result if result.remaining else DestinationErasure(result.title))
-    return results
+        if not reader.count(DELETIONS):
+            return []
+        reached = [_attempt(home, secrets, reader, known) for known in destinations if not known.is_away]
+        results = {result.destination.key: result for result in reached}
+        # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
+        for each in all_destinations(home.backups):
+            if each.key not in results:
+                remaining = _possibly_stored(home.backups, each, reader)
+                reason = "another backup is in its place" if each.is_bucket else "its disk is not connected"
+                results[each.key] = DestinationErasure(each, remaining, reason, _UNTIL_REACHED, is_temporary=True)
+    return [result if result.remaining else DestinationErasure(result.destination) for result in results.values()]
 
 
-def _possibly_stored(paths: BackupPaths, title: str, reader: Reader) -> frozenset[SessionId]:
+def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestination) -> DestinationErasure:
+    paths = BackupPaths.of(home)
+    result = DestinationErasure(known.destination, _possibly_stored(paths.state, known.destination, reader))
+    if known.destination.is_retired and not result.remaining:
+        return result
+    try:
+        check_access(paths.state)
+        with open_known(home, known.config) as store, erasure_lock(paths):
+            return _erase(paths, secrets, reader, store, append_only=known.config.backup_append_only)
+    except BackupRunningError:
+        return replace(result, reason="a backup is running", until="that backup ends", is_temporary=True)
+    except DeleteRefusedError as error:
+        return replace(result, reason=str(error), until=_UNTIL_ALLOWED)
+    except (CommandError, OSError) as error:
+        return replace(result, reason=str(error), until=_UNTIL_REACHED, is_temporary=True)
+
+
+def _possibly_stored(state: Path, destination: Destination, reader: Reader) -> frozenset[SessionId]:
     """Return the deleted sessions that a destination may hold, as far as this node knows without asking it."""
     deleted = frozenset(sessions_in(reader, DELETIONS))
-    if (receipt := load_receipt(paths.state, title)) is not None:
+    if (receipt := load_receipt(state, destination.key)) is not None:
         return deleted & receipt.present
-    is_used = location_of(title) in used_locations(paths.state) or load_backup_status(paths.state).place == title
+    is_used = any(each.key == destination.key and not each.is_new for each in all_destinations(state))
     return deleted if is_used else frozenset()
 
 
@@ -122,17 +143,19 @@ def _erase(
     secrets: Secrets,
     reader: Reader,
     store: ObjectStore,
-    before: DestinationErasure,
     *,
     append_only: bool,
 ) -> DestinationErasure:
-    """Apply the deletions at one destination. `before` names the sessions that may be there."""
+    """Apply the deletions at the destination that is at a location."""
     key = DestinationKey.of(secrets)
     all_series = SnapshotSeries.all_of(secrets)
     if key.marker_id(store) is None and not any(series.list_snapshots(store) for series in all_series):
         raise UnavailableError("it has none of this node's snapshots: its disk may not be mounted")
     known = DestinationCache(paths, store)
-    is_other_disk = bool(identify(paths.state, secrets, store, known))
+    identify(paths.state, secrets, store, known)
+    before = DestinationErasure(known.destination, _possibly_stored(paths.state, known.destination, reader))
+    receipt = load_receipt(paths.state, known.key)
+    append_only |= known.destination.append_only or (receipt is not None and receipt.append_only)
     locks = DestinationLocks(store, key, known, append_only=append_only)
     with locks.writing():
         eraser = DestinationEraser(store, secrets, reader, known, locks)
@@ -141,8 +164,12 @@ def _erase(
             if eraser.is_pending:
                 known.take_listing()
             eraser.erase({series: list_chunks(series, store) for series in all_series if eraser.is_pending})
-    withdraw_sessions(paths.state, store.title, eraser.deleted())
-    withdraw_sessions(paths.state, store.title, eraser.erased, erased=True)
+    if receipt is None and not unrecorded_backup_time(paths.state):  # it may hold any session, except the erased ones
+        made = max((snapshot.copy.at for snapshot in eraser.catalog.readable.values()), default=Millis(0))
+        present = frozenset(sessions_in(reader, "sessions"))
+        write_receipt(paths, store, BackupReceipt(known.key, made, append_only=append_only, present=present))
+    withdraw_sessions(paths.state, known.key, eraser.deleted())
+    withdraw_sessions(paths.state, known.key, eraser.erased, erased=True)
     if eraser.held:
         remaining = (before.remaining - eraser.erased) | eraser.held
         until = "that machine backs up without the hold, or you remove its snapshots"
@@ -152,8 +179,6 @@ def _erase(
     if eraser.obstacle:
         until = f"you run {eraser.obstacle} and back up there"
         return replace(before, reason="damaged or unknown data there cannot be rewritten", until=until)
-    if is_other_disk:
-        return replace(before, reason="another disk was there before", until="the next backup to that disk")
     if warnings_of(store):
         return replace(before, reason="the bucket has versioning", until="its noncurrent versions expire")
-    return DestinationErasure(before.title)
+    return DestinationErasure(before.destination)

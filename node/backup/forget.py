@@ -4,8 +4,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
 from consensus.ids import Millis
-from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.destination import DestinationKey, identify
+from node.backup.destinations.destination import DestinationKey, identify, recognize
 from node.backup.destinations.inventory import Coverage
 from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
@@ -45,12 +44,12 @@ def forget(
 
     Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
-    known = DestinationCache(paths, store)
+    known = recognize(paths, secrets, store)
     series = SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(store, DestinationKey.of(secrets), known)
     with backup_lock(paths):
         if not any(key_series.list_snapshots(store) for key_series in series):
-            limit_receipt(paths.state, store.title, ())
+            limit_receipt(paths.state, known.key, ())
             raise no_snapshot(SnapshotCatalog(store, series))
         identify(paths.state, secrets, store, known)
         with locks.writing():
@@ -141,6 +140,6 @@ def unlock_destination(
 ) -> tuple[int, list[str]]:
     """Remove the stale locks, or all. Return their number, and the holders of those that remain."""
     with backup_lock(paths):
-        cache = DestinationCache(paths, store)
+        cache = recognize(paths, secrets, store)
         locks = DestinationLocks(store, DestinationKey.of(secrets), cache, append_only=append_only)
         return locks.unlock(everything=everything)

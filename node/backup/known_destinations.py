@@ -2,17 +2,28 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from node.backup.destinations.cache import AccessOptions, location_of, read_access, save_access, used_locations
+from node.backup.destinations.cache import AccessOptions, read_access, save_access
 from node.backup.destinations.connection import open_destination
-from node.backup.last_run import load_backup_status
+from node.backup.destinations.presence import all_destinations, backup_targets, find_disks, is_unused
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_receipts import load_receipts
+from node.sessions.backup_destinations import Destination, new_destination
+from node.sessions.backup_receipts import load_receipt
+
+
+@dataclass(frozen=True, slots=True)
+class KnownDestination:
+    """A destination, and the settings that open it where it is now."""
+
+    destination: Destination
+    config: Config
+    is_away: bool
+    """Whether it is a disk that is not connected. Another disk may be at its location."""
 
 
 def remember_destination(state: Path, title: str, config: Config) -> None:
@@ -27,22 +38,50 @@ def remember_destination(state: Path, title: str, config: Config) -> None:
     save_access(state, title, access)
 
 
-def known_destinations(home: Home) -> list[Config]:
-    """Return the settings for each destination, directories first. Raises the errors of `Home.config`."""
+def known_destinations(home: Home) -> list[KnownDestination]:
+    """Return all destinations, directories first, as append-only if in doubt. Raises the errors of `Home.config`."""
     config = home.config()
-    append_only = {receipt.title: receipt.append_only for receipt in load_receipts(home.backups)}
-    for title in (load_backup_status(home.backups).place, config.backup_to, *used_locations(home.backups)):
-        if title and location_of(title) not in map(location_of, append_only):
-            append_only[title] = False
-    destinations = []
-    for title in sorted(append_only):
-        used = replace(config, **read_access(home.backups, title))
-        is_append_only = append_only[title] or used.backup_append_only
-        if config.backup_to and location_of(title) == location_of(config.backup_to):
-            used = config if config.backup_keys_file else used
-            is_append_only |= config.backup_append_only
-        destinations.append(replace(used, backup_to=title, backup_append_only=is_append_only))
-    return destinations
+    listed = all_destinations(home.backups)
+    connected = find_disks(listed)
+    keys = {each.key for each in listed}
+    unlisted = [location for key, location in connected.items() if key not in keys]
+    if config.backup_to and is_unused(config.backup_to, listed, connected):
+        unlisted.append(config.backup_to)
+    for location in unlisted:
+        listed.append(new_destination(listed, location))
+    known = []
+    for each in listed:
+        used = settings_for(home, config, each, connected.get(each.key, each.location))
+        receipt = load_receipt(home.backups, each.key)
+        append_only = receipt is not None and receipt.append_only
+        if receipt is None or not each.shares_location:  # else these options may have been those of the other disk
+            append_only |= read_access(home.backups, each.location).get("backup_append_only", config.backup_append_only)
+        is_away = each.key in keys and not each.is_bucket and each.key not in connected
+        used = replace(used, backup_append_only=used.backup_append_only or append_only)
+        known.append(KnownDestination(each, used, is_away))
+    return sorted(known, key=lambda each: each.config.backup_to)
+
+
+def connected_destinations(home: Home) -> list[Config]:
+    """Return the settings for each destination of an automatic backup now. Raises the errors of `Home.config`."""
+    config = home.config()
+    listed = all_destinations(home.backups)
+    settings = []
+    for key, location in backup_targets(home.backups, config.backup_to).items():
+        candidates = [each for each in listed if each.key == key] or [each for each in listed if each.was_at(location)]
+        strictest = max(candidates, key=lambda each: each.append_only, default=new_destination(listed, location))
+        settings.append(settings_for(home, config, strictest, location))
+    return settings
+
+
+def settings_for(home: Home, config: Config, destination: Destination, location: str) -> Config:
+    """Return the settings for a backup to a destination at its current location."""
+    used = replace(config, **read_access(home.backups, destination.location))
+    append_only = destination.append_only
+    if destination.seen_at(location).was_at(config.backup_to):
+        used = config if config.backup_keys_file else used
+        append_only |= config.backup_append_only
+    return replace(used, backup_to=location, backup_append_only=append_only)
 
 
 def open_known(home: Home, config: Config) -> AbstractContextManager[ObjectStore]:
@@ -54,7 +93,11 @@ def open_known(home: Home, config: Config) -> AbstractContextManager[ObjectStore
 
 def open_known_destinations(home: Home, warn: Callable[[str], None]) -> Iterator[ObjectStore]:
     """Yield each destination that answers, open until the next is requested. The others are reported to `warn`."""
-    for config in known_destinations(home):
+    for known in known_destinations(home):
+        config = known.config
+        if known.is_away:
+            warn(f"the backup at {known.destination.label} cannot be used: its disk is not connected")
+            continue
         with ExitStack() as stack:
             try:
                 store = stack.enter_context(open_known(home, config))

@@ -1,18 +1,20 @@
 """The outcome of the last backup, restore tests and scrub, stored for `status` and `doctor`."""
 
+import glob
 import json
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, ClassVar, Final, TypedDict, Unpack
 
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.console import format_count, format_time
 from node.control.schema import json_as
-from node.files.failures import reporting_failure
+from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.sessions.backup_destinations import cache_folder
 from pipeline import durable
 
 DAY_MS: Final = 86_400_000
@@ -38,9 +40,18 @@ class BackupAccount:
     """The time of the last snapshot that passed a restore test."""
 
 
+class _AccountChanges(TypedDict, total=False):
+    made: Millis
+    tried: Millis
+    place: str
+    trouble: str
+    drilled: Millis
+
+
 BACKUP_STATUS: Final = StateFile(
     "backups/account", partial(unpack, BackupAccount), OnDamage.REBUILD, "the result of the last backup is unknown"
 )
+DESTINATION_STATUS: Final = replace(BACKUP_STATUS, pattern="backups/copies/*/account")
 FAILED_CHECKS: Final = StateFile(
     f"backups/{_FAILED_CHECKS}",
     json_as(dict[str, str]),
@@ -50,9 +61,30 @@ FAILED_CHECKS: Final = StateFile(
 )
 
 
-def load_backup_status(directory: Path) -> BackupAccount:
-    """Return the backup status stored in a directory, or an empty one if it cannot be read."""
-    return BACKUP_STATUS.read(_file(directory)) or BackupAccount()
+def load_backup_status(directory: Path, key: str = "") -> BackupAccount:
+    """Return the backup status of a node, or of the destination with this key. It is empty if it cannot be read."""
+    overall = BACKUP_STATUS.read(_file(directory)) or BackupAccount()
+    if not key:
+        return overall
+    own = DESTINATION_STATUS.read(_file(cache_folder(directory, key)))
+    return own or (overall if overall.place == key and not _has_own_statuses(directory) else BackupAccount())
+
+
+def _has_own_statuses(directory: Path) -> bool:
+    """Releases up to 0.4.0 kept only the node's status, which describes the destination that was used last."""
+    return bool(glob.glob("copies/*/account", root_dir=directory))
+
+
+def update_backup_status(directory: Path, key: str, **changes: Unpack[_AccountChanges]) -> None:
+    """Change the status of the node, and that of a destination unless `key` is empty."""
+    if key:
+        account = replace(load_backup_status(directory, key), **changes)
+        folder = cache_folder(directory, key)
+        activity = activity_for("backup-status", folder.name)
+        with reporting_failure(directory.parent, activity, f"the result of the last backup at {key} cannot be saved"):
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            durable.replace(_file(folder), pack(account))
+    save_backup_status(directory, replace(load_backup_status(directory), **changes))
 
 
 def save_backup_status(directory: Path, account: BackupAccount) -> None:
@@ -97,21 +129,21 @@ def failure_warning(account: BackupAccount, configured: str) -> str | None:
 
 
 def load_failed_checks(directory: Path) -> dict[str, str]:
-    """Return the warning about each place whose last check failed: a destination's title, or `SCRUB`."""
+    """Return the warning about each place whose last check failed: a destination's key, or `SCRUB`."""
     return FAILED_CHECKS.read(directory / _FAILED_CHECKS) or {}
 
 
-def save_check(directory: Path, title: str, warning: str | None) -> None:
+def save_check(directory: Path, key: str, warning: str | None) -> None:
     """Store the warning about a place, or remove it. A write error is only reported, as for the status."""
     try:
         warnings = FAILED_CHECKS.read_strictly(directory / _FAILED_CHECKS) or {}
     except DamagedFileError:
         return  # it may hold warnings about other places, and its remedy repeats every check
     with reporting_failure(directory.parent, "check-result", "the result of a scrub or backup check cannot be saved"):
-        if warnings.pop(title, None) == warning:
+        if warnings.pop(key, None) == warning:
             return
         if warning is not None:
-            warnings[title] = warning
+            warnings[key] = warning
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
 

@@ -1,11 +1,10 @@
 """The options of a backup."""
 
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.sessions.backup_receipts import BackupReceipt, load_receipt
+from node.sessions.backup_receipts import BackupReceipt, load_receipts
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +35,8 @@ def effective_config(home: Home) -> Config:
     config = home.config()
     if not home.is_unset("chunks"):
         return config
-    title = str(Path(config.backup_to)) if config.backup_to.startswith("/") else config.backup_to
-    chunks = includes_recordings(load_receipt(home.backups, title), has_network=home.network.exists())
+    receipts = (receipt for receipt in load_receipts(home.backups) if receipt.destination.was_at(config.backup_to))
+    chunks = includes_recordings(next(receipts, None), has_network=home.network.exists())
     return replace(config, backup_chunks=chunks)
 
 

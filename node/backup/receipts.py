@@ -1,15 +1,18 @@
 """Keeping a destination's receipt (node/sessions/backup_receipts) in step with what is stored there."""
 
+import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
+from node.backup.last_run import save_check
 from node.backup.paths import BackupPaths
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
-from node.sessions.backup_receipts import BackupReceipt, load_receipt, save_receipt
+from node.sessions.backup_destinations import cache_folder
+from node.sessions.backup_receipts import BackupReceipt, load_receipt, remove_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import Row, sessions_in, sessions_missing_records
 from node.store.reading import Reader
@@ -27,10 +30,17 @@ def write_receipt(paths: BackupPaths, store: ObjectStore, receipt: BackupReceipt
     save_receipt(paths.state, replace(receipt, same_disk=shares_disk(paths, store)))
 
 
-def limit_receipt(state: Path, title: str, restorable: Iterable[bytes]) -> None:
+def limit_receipt(state: Path, key: str, restorable: Iterable[bytes]) -> None:
     """Withdraw every session that is not among `restorable`."""
-    if (receipt := load_receipt(state, title)) is not None:
+    if (receipt := load_receipt(state, key)) is not None:
         save_receipt(state, replace(receipt, complete=receipt.complete.intersection(restorable)))
+
+
+def drop_results(state: Path, key: str) -> None:
+    """Remove the receipt, the cache and the failed check of a destination that leaves the list."""
+    remove_receipt(state, key)
+    save_check(state, key, None)
+    shutil.rmtree(cache_folder(state, key), ignore_errors=True)
 
 
 def complete_sessions(reader: Reader, is_intact: Callable[[Digest, int], bool]) -> frozenset[SessionId]:

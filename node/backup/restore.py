@@ -22,7 +22,7 @@ from node.alerts import Alert, Severity, queue_alert
 from node.backup.contents import FILE, RECORD, path_from_key, split_record_key
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
 from node.backup.destinations.cache import DAMAGED, DestinationCache
-from node.backup.destinations.destination import DestinationKey
+from node.backup.destinations.destination import DestinationKey, register
 from node.backup.destinations.inventory import END, WITH_RECORDINGS
 from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
@@ -227,13 +227,13 @@ def restore(
                 lost = sorted(f"records of session {one.hex()} are lost" for one in sessions_missing_records(reader))
                 result = replace(result, sessions=count, deleted=count - len(present), faults=(*result.faults, *lost))
                 receipt = replace(receipt, complete=complete_sessions(reader, locator.is_intact), present=present)
-        write_receipt(BackupPaths.of(home), backend, receipt)
         known = DestinationCache(BackupPaths.of(home), backend)
+        # The settings may name this destination, and its first automatic backup must not fill an empty mount point.
+        register(home.backups, opened.secrets, backend, known)
+        write_receipt(BackupPaths.of(home), backend, replace(receipt, key=known.key))
         damaged = (series.chunk(file) for file in locator.damaged for series, _ in locator.locate(file))
         known.save_note(DAMAGED, sorted(damaged))
         known.inherit(records.source.earlier)
-        # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        known.save_marker_id(DestinationKey.of(opened.secrets).marker_id(backend) or os.urandom(16).hex())
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
         eras = era_keys(home, opened.secrets.identity).secrets

@@ -4,10 +4,8 @@ import os
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from itertools import islice
-from pathlib import Path
 from typing import Final, Literal, TypedDict, cast
 
-from consensus.ids import SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
@@ -15,11 +13,12 @@ from node.backup.last_run import (
     SCRUB,
     backup_command,
     failure_warning,
+    incomplete_warning,
     load_backup_status,
     load_failed_checks,
     overdue_warning,
 )
-from node.console import format_count
+from node.console import format_count, shell_word
 from node.control.client import (
     DaemonStartingError,
     DaemonUnresponsiveError,
@@ -37,7 +36,8 @@ from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.payrolls.due_file import DuePeriod, read_due
-from node.sessions.backup_receipts import BackupReceipt
+from node.sessions.backup_destinations import Destination, load_destinations
+from node.sessions.backup_receipts import BackupReceipt, possible_copies
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion, deletion_of, due_sessions, orphan_totals
@@ -268,33 +268,42 @@ def protection_status(home: Home, backups: KnownBackups | None = None) -> Protec
         totals = backups.totals(reader, wall_ms())
         deleted = sessions_in(reader, DELETIONS) if backups.receipts else set()
     configured = home.config().backup_to
-    titles = {configured, str(Path(configured).absolute())} if configured else set()
-    in_use = backups.receipts[:1] + [receipt for receipt in backups.receipts if receipt.title in titles]
+    active = [receipt for receipt in backups.receipts if not receipt.destination.is_retired]
+    in_use = active[:1] + [receipt for receipt in active if receipt.destination.is_automatic(configured)]
     # In a network the replicas normally protect the recordings, and a backup needs only the records.
     needs_recordings = totals["overdue"] or not home.network.exists()
     findings = [
         finding for receipt in in_use for finding in _weaknesses(receipt, configured, needs_recordings=needs_recordings)
     ]
-    findings += [*_failures(home), *_deleted_copies(backups.receipts, deleted)]
+    findings += _failures(home, load_destinations(home.backups, (receipt.key for receipt in backups.receipts)))
+    findings += _deleted_copies(possible_copies(home.backups, backups.receipts, deleted))
     return {"protection": totals, "backup_warnings": {finding.code: finding.mend for finding in findings}}
 
 
-def _failures(home: Home) -> Iterator[Finding]:
+def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
+    configured = home.config().backup_to
     account = load_backup_status(home.backups)
-    is_late = home.config().backup_to and overdue_warning(account, wall_ms())  # that warning includes the failure
-    if not is_late and (failure := failure_warning(account, home.config().backup_to)):
-        yield Finding("backup.failed", failure)
-    if checks := [warning for title, warning in load_failed_checks(home.backups).items() if title != SCRUB]:
+    is_late = configured and overdue_warning(account, wall_ms())  # that warning includes the failure
+    failures = [] if is_late else [failure_warning(account, configured)]
+    for each in destinations:  # a later backup to another destination does not make up for these
+        own = load_backup_status(home.backups, each.key)
+        if each.is_automatic(configured) and own.trouble not in {"", account.trouble}:
+            failures.append(f"{each.label}: {failure_warning(own, configured) or incomplete_warning(own)}")
+    if any(failures):
+        yield Finding("backup.failed", "; ".join(filter(None, failures)))
+    ignored = {SCRUB, *(each.key for each in destinations if each.is_retired)}
+    if checks := [warning for key, warning in load_failed_checks(home.backups).items() if key not in ignored]:
         yield Finding("backup.check_failed", "; ".join(checks))
 
 
-def _deleted_copies(receipts: list[BackupReceipt], deleted: set[SessionId]) -> Iterator[Finding]:
-    warnings = [
-        f"{receipt.title} may still hold {format_count(count, 'deleted session')}: "
-        f"back up there again{' with --no-append-only' if receipt.append_only else ''}"
-        for receipt in receipts
-        if (count := len(receipt.present & deleted))
-    ]
+def _deleted_copies(copies: list[BackupReceipt]) -> Iterator[Finding]:
+    warnings = []
+    for copy in copies:
+        remedy = f"back up there again{' with --no-append-only' if copy.append_only else ''}"
+        if copy.destination.is_retired:
+            retire = f"lucid-node backup retire {shell_word(copy.destination.name)} --destroyed"
+            remedy += f", or run `{retire}` if it no longer exists"
+        warnings.append(f"{copy.label} may still hold {format_count(len(copy.present), 'deleted session')}: {remedy}")
     if warnings:
         yield Finding("backup.deleted_copies", "; ".join(warnings))
 
@@ -303,13 +312,13 @@ def _weaknesses(receipt: BackupReceipt, configured: str, *, needs_recordings: bo
     if receipt.same_disk:
         yield Finding(
             "backup.same_disk",
-            f"{receipt.title} is on the same disk as the data directory, and would be lost with it: "
+            f"{receipt.label} is on the same disk as the data directory, and would be lost with it: "
             "back up to another disk or a bucket",
         )
     if needs_recordings and not receipt.with_recordings:
         yield Finding(
             "backup.no_recordings",
-            f"the last backup at {receipt.title} left out the recordings: "
+            f"the last backup at {receipt.label} left out the recordings: "
             f"set `chunks = true` under [backup] in config.toml, and run {backup_command(configured, receipt.title)}",
         )
 

@@ -8,7 +8,8 @@ import trio
 from blake3 import blake3
 
 from node.backup.contents import file_key, rows_in
-from node.backup.destinations.cache import DAMAGED, DestinationCache
+from node.backup.destinations.cache import DAMAGED
+from node.backup.destinations.destination import recognize
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.repository import ObjectChangedError
 from node.backup.destinations.snapshots import read_catalog
@@ -119,9 +120,11 @@ class Repairer:
                 self._replace(item, data)
                 self.repaired[item] = f"restored from the backup at {store.title}"
         if lost := [item for item in self._left(OnScrub.FETCHED) if item.chunk]:
-            self._record_lost(store, locator, lost)
+            self._record_lost(store, secrets, locator, lost)
 
-    def _record_lost(self, store: ObjectStore, locator: ChunkLocator, lost: list[DamagedPart]) -> None:
+    def _record_lost(
+        self, store: ObjectStore, secrets: Secrets, locator: ChunkLocator, lost: list[DamagedPart]
+    ) -> None:
         """Record that a destination has no intact copy of some chunks, for `status` and the next backup."""
         damaged = set[str]()
         for item in lost:
@@ -135,10 +138,10 @@ class Repairer:
                 self.obstacles.append(f"the backup at {store.title} has no copy of {item.title}")
         paths = BackupPaths.of(self._home)
         with backup_lock(paths):
-            known = DestinationCache(paths, store)
+            known = recognize(paths, secrets, store)
             known.take_listing()
             known.save_note(DAMAGED, sorted(damaged.union(known.read_note(DAMAGED))))
-            withdraw_sessions(paths.state, store.title, (item.session for item in lost if item.session is not None))
+            withdraw_sessions(paths.state, known.key, (item.session for item in lost if item.session is not None))
 
     def _copies(
         self, store: ObjectStore, secrets: Secrets, locator: ChunkLocator

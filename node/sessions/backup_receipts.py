@@ -9,7 +9,7 @@ import hashlib
 import json
 from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +18,7 @@ from consensus.ids import Millis, SessionId
 from node.console import format_count
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.sessions.backup_destinations import Destination, load_destinations, unlisted_destination
 from node.sessions.id_prefix import name_sessions
 from pipeline import durable
 
@@ -31,8 +32,8 @@ _CHECKSUM_BYTES: Final = 32
 class BackupReceipt:
     """The sessions at one destination."""
 
-    title: str
-    """The destination's title, which identifies it."""
+    key: str
+    """The destination's key (node/sessions/backup_destinations)."""
     made: Millis
     """The time of its newest snapshot."""
     append_only: bool = False
@@ -46,6 +47,23 @@ class BackupReceipt:
     """The sessions of which any content may still be there. In a loaded receipt, this includes `complete`."""
     deleted_elsewhere: frozenset[SessionId] = frozenset()
     """The sessions that the newest backup left out, because another data directory had deleted them there."""
+    listed: Destination | None = field(default=None, compare=False)
+    """The entry in the list of destinations, which `load_receipts` adds."""
+
+    @property
+    def destination(self) -> Destination:
+        """The destination that this receipt describes."""
+        return self.listed or unlisted_destination((), self.key)
+
+    @property
+    def title(self) -> str:
+        """The path or URL at which the destination was last seen."""
+        return self.destination.location
+
+    @property
+    def label(self) -> str:
+        """The destination's description in messages."""
+        return self.destination.label
 
 
 def describe_deleted_elsewhere(title: str, sessions: Collection[SessionId]) -> str:
@@ -62,10 +80,10 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
     """Replace a destination's receipt. If the disk is full, the outdated one is removed: it may promise too much."""
     flags = [receipt.append_only, receipt.same_disk, receipt.with_recordings]
     elsewhere = sorted(session.hex() for session in receipt.deleted_elsewhere)
-    header = json.dumps([_VERSION, receipt.title, receipt.made, *flags, len(receipt.complete), *elsewhere])
+    header = json.dumps([_VERSION, receipt.key, receipt.made, *flags, len(receipt.complete), *elsewhere])
     body = b"".join([header.encode(), b"\n", *sorted(receipt.complete), *sorted(receipt.present - receipt.complete)])
-    file = _file(state, receipt.title)
-    with _updating(state, receipt.title):
+    file = _file(state, receipt.key)
+    with _updating(state, receipt.key):
         try:
             state.mkdir(mode=0o700, exist_ok=True)
             file.parent.mkdir(mode=0o700, exist_ok=True)
@@ -77,14 +95,14 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
             raise
 
 
-def _updating(state: Path, title: str) -> AbstractContextManager[None]:
-    activity = activity_for("backup-receipt", _file(state, title).stem)
-    return reporting_failure(state.parent, activity, f"the list of the sessions at {title} cannot be updated")
+def _updating(state: Path, key: str) -> AbstractContextManager[None]:
+    activity = activity_for("backup-receipt", _file(state, key).stem)
+    return reporting_failure(state.parent, activity, f"the list of the sessions at {key} cannot be updated")
 
 
-def load_receipt(state: Path, title: str) -> BackupReceipt | None:
+def load_receipt(state: Path, key: str) -> BackupReceipt | None:
     """Return a destination's receipt, if it has one."""
-    return RECEIPT.read(_file(state, title))
+    return RECEIPT.read(_file(state, key))
 
 
 def load_receipts(state: Path) -> list[BackupReceipt]:
@@ -93,22 +111,44 @@ def load_receipts(state: Path) -> list[BackupReceipt]:
         receipts = [receipt for _, receipt in RECEIPT.read_all(state / DIRECTORY)]
     except DamagedFileError:
         return []  # no session counts as backed up, and `doctor` names the directory
-    return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.title))
+    listed = {each.key: each for each in load_destinations(state, (receipt.key for receipt in receipts))}
+    receipts = [replace(receipt, listed=listed[receipt.key]) for receipt in receipts]
+    return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.key))
 
 
-def withdraw_sessions(state: Path, title: str, sessions: Iterable[SessionId], *, erased: bool = False) -> None:
+def possible_copies(
+    state: Path, receipts: Collection[BackupReceipt], sessions: Collection[SessionId]
+) -> list[BackupReceipt]:
+    """Return a receipt for each destination that may have content of the sessions, with only those as `present`.
+
+    A destination without a receipt may have all of them. A restored data directory knows its other disks that way.
+    """
+    if not sessions:
+        return []
+    copies = [replace(receipt, present=receipt.present.intersection(sessions)) for receipt in receipts]
+    keys = {receipt.key for receipt in receipts}
+    if not unrecorded_backup_time(state):
+        copies += (
+            BackupReceipt(each.key, Millis(0), each.append_only, present=frozenset(sessions), listed=each)
+            for each in load_destinations(state, keys)
+            if each.key not in keys and not each.is_new
+        )
+    return [copy for copy in copies if copy.present]
+
+
+def withdraw_sessions(state: Path, key: str, sessions: Iterable[SessionId], *, erased: bool = False) -> None:
     """Record that sessions cannot be restored from a destination, and with `erased` that their content is gone."""
-    if (receipt := load_receipt(state, title)) is not None:
+    if (receipt := load_receipt(state, key)) is not None:
         withdrawn = frozenset(sessions)
         present = receipt.present - withdrawn if erased else receipt.present
         save_receipt(state, replace(receipt, complete=receipt.complete - withdrawn, present=present))
 
 
-def remove_receipt(state: Path, title: str) -> None:
+def remove_receipt(state: Path, key: str) -> None:
     """Record that a destination holds nothing."""
-    with _updating(state, title), suppress(FileNotFoundError):
+    with _updating(state, key), suppress(FileNotFoundError):
         (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)  # see `unrecorded_backup_time`
-        _file(state, title).unlink()
+        _file(state, key).unlink()
 
 
 def unrecorded_backup_time(state: Path) -> int:
@@ -120,8 +160,8 @@ def unrecorded_backup_time(state: Path) -> int:
     return 0
 
 
-def _file(state: Path, title: str) -> Path:
-    name = hashlib.sha256(title.encode(errors="surrogateescape")).hexdigest()[:32]
+def _file(state: Path, key: str) -> Path:
+    name = hashlib.sha256(key.encode(errors="surrogateescape")).hexdigest()[:32]
     return state / DIRECTORY / f"{name}.receipt"
 
 
@@ -131,13 +171,13 @@ def _parse(data: bytes) -> BackupReceipt:
         raise ValueError("the checksum does not match")
     header, _, packed = body.partition(b"\n")
     match json.loads(header):
-        case [1, str(title), int(made), bool(append_only), bool(same_disk), bool(with_recordings), int(count), *others]:
+        case [1, str(key), int(made), bool(append_only), bool(same_disk), bool(with_recordings), int(count), *others]:
             sessions = [SessionId(packed[at : at + _ID_BYTES]) for at in range(0, len(packed), _ID_BYTES)]
             complete = frozenset(sessions[:count])
             present = complete.union(sessions[count:]) if count < len(sessions) else complete
             elsewhere = frozenset(SessionId(bytes.fromhex(session)) for session in others)
             return BackupReceipt(
-                title, Millis(made), append_only, same_disk, with_recordings, complete, present, elsewhere
+                key, Millis(made), append_only, same_disk, with_recordings, complete, present, elsewhere
             )
         case _:
             raise ValueError("the header has an unknown format")

@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Final, Literal, TypedDict
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
 from node.console import format_time
@@ -32,6 +32,7 @@ class BackupCopy(TypedDict):
     """A destination that holds a session, and the time of its newest snapshot."""
 
     place: str
+    label: NotRequired[Annotated[str, "The place with its name, if it has been given one or shares its path."]]
     made: Annotated[int, "In milliseconds since 1970."]
 
 
@@ -69,18 +70,14 @@ class KnownBackups:
 
     @property
     def _on_other_disks(self) -> list[BackupReceipt]:
-        return [receipt for receipt in self.receipts if not receipt.same_disk]
+        return [receipt for receipt in self.receipts if not receipt.same_disk and not receipt.destination.is_retired]
 
     def protection(self, row: SessionRow) -> Protection | None:
         """Return the protection of a local session, or None if it is deleted."""
         if row["state"] == "deleted":
             return None
         session = bytes.fromhex(row["session"])
-        backups = [
-            BackupCopy(place=receipt.title, made=receipt.made)
-            for receipt in self._on_other_disks
-            if session in receipt.complete
-        ]
+        backups = [_copy_at(receipt) for receipt in self._on_other_disks if session in receipt.complete]
         level = self._level(row["started"], row["state"] == "replicated", bool(backups))
         return {"level": level, "backups": backups, "copies": row["copies"]}
 
@@ -117,6 +114,13 @@ class KnownBackups:
         return totals
 
 
+def _copy_at(receipt: BackupReceipt) -> BackupCopy:
+    copy = BackupCopy(place=receipt.title, made=receipt.made)
+    if receipt.label != receipt.title:
+        copy["label"] = receipt.label
+    return copy
+
+
 def _replicated_sessions(reader: Reader) -> set[bytes]:
     if not reader.count(DOSSIERS):
         return set()
@@ -130,7 +134,9 @@ def _replicated_sessions(reader: Reader) -> set[bytes]:
 def describe_protection(protection: Protection) -> str:
     """Say in a few words how a session is protected."""
     if protection["backups"]:
-        copies = " and ".join(f"{copy['place']} ({format_time(copy['made'])})" for copy in protection["backups"])
+        copies = " and ".join(
+            f"{copy.get('label', copy['place'])} ({format_time(copy['made'])})" for copy in protection["backups"]
+        )
         return f"backed up at {copies}"
     if protection["level"] == "replicated":
         return "replicated"

@@ -1,6 +1,5 @@
 """The local cache of backup destinations, in the `backups` subdirectory of the data directory.
 
-    destinations                          the marker ID at each location that this node has used
     written-‹machine›                     the names of the snapshots that this node wrote on this machine
     written-restored                      the snapshots up to the one from which this node was restored
     access                                the options with which each location was last opened
@@ -15,13 +14,12 @@ unless its only effect is that a later run reads more.
 
 import json
 import os
-import re
 import shutil
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypedDict, TypeVar
+from typing import Final, TypedDict
 
 from blake3 import blake3
 
@@ -33,6 +31,7 @@ from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
+from node.sessions.backup_destinations import FILE_NAME, Destination, cache_folder, location_of, unlisted_destination
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
 
@@ -42,8 +41,6 @@ DAMAGED: Final = "damaged"
 """The note that lists the objects found damaged, which the next backup uploads again."""
 _NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
 """Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
-
-Entry = TypeVar("Entry")
 
 
 class AccessOptions(TypedDict, total=False):
@@ -69,13 +66,6 @@ DESTINATION_ACCESS: Final = StateFile(
     "deletions wait for the next backup, because any destination may be append-only",
     "run `rm {file}`, and back up to each destination again with its options",
 )
-DESTINATION_IDS: Final = StateFile(
-    "backups/destinations",
-    json_as(dict[str, str]),
-    OnDamage.IGNORE,
-    "an exchanged backup disk is not noticed",
-    "run `rm {file}`, and back up to each destination again",
-)
 WRITTEN_SNAPSHOTS: Final = StateFile(
     "backups/written-*",
     lambda data: set(data.decode(errors="replace").split()),  # a damaged line matches no snapshot
@@ -96,39 +86,42 @@ DESTINATION_NOTE: Final = StateFile(
 
 def destination_files(state: Path) -> list[tuple[Path, bytes]]:
     """Return the files from which a restored node learns where its other backups are, and which are append-only."""
-    return [(file, data) for file in (state / "access", state / "destinations") if (data := _contents(file))]
+    files = (state / "access", state / "destinations", state / FILE_NAME)
+    return [(file, data) for file in files if (data := _contents(file))]
 
 
 class DestinationCache:
-    """The local cache for one destination."""
+    """The local cache for one destination. `recognize` returns that of the destination that is at a location now."""
 
     def __init__(self, paths: BackupPaths, store: ObjectStore) -> None:
         self._store = store
         self._root = paths.root
-        self._folder = _folder(paths.state, store.title)
-        self._destinations = paths.state / "destinations"
+        self._state = paths.state
+        self.destination: Destination = unlisted_destination((), store.title)
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
         self._written = paths.state / f"written-{writer}"
         self._is_trusted = True
         self._has_failed = False
 
+    @property
+    def key(self) -> str:
+        """The key of the destination's receipt and results."""
+        return self.destination.key
+
+    @property
+    def label(self) -> str:
+        """The destination's description in messages that are read when another disk may be in its place."""
+        return self.destination.label
+
+    @property
+    def folder(self) -> Path:
+        """The directory of this cache."""
+        return cache_folder(self._state, self.key)
+
     def marker_id(self) -> str | None:
-        """Return the ID of the marker object, which identifies a destination, that was last seen at this location."""
-        return self._marker_ids().get(location_of(self._store.title))
-
-    def save_marker_id(self, marker_id: str) -> None:
-        """Remember the ID that identifies the destination at this location."""
-        _save_entry(DESTINATION_IDS, self._destinations, self._store.title, marker_id)
-
-    def former_locations(self) -> set[str]:
-        """Return the directories in which this destination was seen before, and which are now absent or empty."""
-        own = self.marker_id()
-        same = (location for location, marker in self._marker_ids().items() if marker == own)
-        return {location for location in same if os.path.isabs(location) and not any(Path(location).glob("*"))}
-
-    def _marker_ids(self) -> dict[str, str]:
-        return DESTINATION_IDS.read(self._destinations) or {}
+        """Return the ID of the marker object, which identifies a destination, if it is known."""
+        return self.destination.marker or None
 
     def written_snapshots(self) -> set[str]:
         """Return the names of the snapshots that this machine wrote, at any destination."""
@@ -162,7 +155,7 @@ class DestinationCache:
 
     def read_immutable(self, series: SnapshotSeries, name: str) -> bytes:
         """Return an object that never changes, and fetch it only once. Raises ObjectChangedError, UnavailableError."""
-        file = self._folder / f"objects-{name.rpartition('/')[2]}"
+        file = self.folder / f"objects-{name.rpartition('/')[2]}"
         with suppress(ChunkAuthenticationError):
             if len(sealed := _contents(file)) >= OVERHEAD:
                 return series.key.open(sealed, name.encode())
@@ -172,7 +165,7 @@ class DestinationCache:
 
     def cached_snapshots(self) -> set[str]:
         """Return the names of the snapshots that were at the destination after the last run."""
-        return {file.name.replace("-", "/") for file in _snapshot_files(self._folder)}
+        return {file.name.replace("-", "/") for file in _snapshot_files(self.folder)}
 
     def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
@@ -194,21 +187,21 @@ class DestinationCache:
 
     def read_note(self, kind: str) -> list[str]:
         """Return the list of object names that an earlier backup saved under `kind`."""
-        return DESTINATION_NOTE.read(self._folder / f"{kind}.json") or []
+        return DESTINATION_NOTE.read(self.folder / f"{kind}.json") or []
 
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
         what = f"the results for the next backup at {self._store.title} cannot be saved"
-        activity = activity_for(f"backup-{kind}", self._folder.name)
+        activity = activity_for(f"backup-{kind}", self.folder.name)
         with reporting_failure(self._root, activity, what) if kind in _NEEDED_NOTES else suppress(OSError):
             if (listed := list(names)) != self.read_note(kind):
-                _replace(self._folder / f"{kind}.json", json.dumps(listed).encode())
+                _replace(self.folder / f"{kind}.json", json.dumps(listed).encode())
 
     def take_listing(self) -> bytes:
         """Return the cached listing and remove it, so that an interrupted run leaves none. Empty if there is none."""
-        file = self._folder / "chunks"
+        file = self.folder / "chunks"
         try:
-            (self._folder / "objects").unlink(missing_ok=True)  # the listing of earlier releases
+            (self.folder / "objects").unlink(missing_ok=True)  # the listing of earlier releases
             data = file.read_bytes()
             file.unlink()
         except OSError:
@@ -217,25 +210,20 @@ class DestinationCache:
 
     def save_listing(self, data: bytes) -> None:
         """Cache the list of the chunks at the destination."""
-        _write(self._folder / "chunks", data)
+        _write(self.folder / "chunks", data)
 
     def clear(self) -> None:
-        """Drop everything that is cached about this location, because another destination is there now."""
-        shutil.rmtree(self._folder, ignore_errors=True)
+        """Drop everything that is cached about this destination, because it starts over."""
+        shutil.rmtree(self.folder, ignore_errors=True)
 
     def _file(self, name: str) -> Path:
-        return self._folder / name.replace("/", "-")
+        return self.folder / name.replace("/", "-")
 
 
-def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
+def read_cached_snapshots(directory: Path, key: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
-    snapshots = filter(None, map(CACHED_SNAPSHOT.read, _snapshot_files(_folder(directory, title))))
+    snapshots = filter(None, map(CACHED_SNAPSHOT.read, _snapshot_files(cache_folder(directory, key))))
     return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
-
-
-def used_locations(directory: Path) -> list[str]:
-    """Return the locations at which this node has stored or restored a backup."""
-    return list(DESTINATION_IDS.read(directory / "destinations") or ())
 
 
 def read_access(directory: Path, title: str) -> AccessOptions:
@@ -252,34 +240,20 @@ def check_access(directory: Path) -> None:
 
 def save_access(directory: Path, title: str, access: AccessOptions) -> None:
     """Remember the settings with which a location was opened."""
-    _save_entry(DESTINATION_ACCESS, directory / "access", title, access)
-
-
-def _save_entry(kind: StateFile[dict[str, Entry]], file: Path, title: str, entry: Entry) -> None:
+    file = directory / "access"
     try:
-        table = kind.read_strictly(file) or {}
+        table = DESTINATION_ACCESS.read_strictly(file) or {}
     except DamagedFileError:
         return  # it also has the entries of other locations, and `doctor` names it
-    with reporting_failure(file.parent.parent, f"backup-{file.name}", f"the destination {title} cannot be remembered"):
-        if table.get(location_of(title)) != entry:
-            _replace(file, json.dumps(table | {location_of(title): entry}).encode())
+    with reporting_failure(directory.parent, "backup-access", f"the destination {title} cannot be remembered"):
+        if table.get(location_of(title)) != access:
+            _replace(file, json.dumps(table | {location_of(title): access}).encode())
 
 
 def _snapshot_files(folder: Path) -> list[Path]:
     with suppress(OSError):  # the destination has the snapshots too, and `doctor` names the directory
         return list(folder.glob(f"[0-9a-f]{COPIES}"))
     return []
-
-
-def _folder(directory: Path, title: str) -> Path:
-    return directory / "copies" / blake3(os.fsencode(title)).hexdigest(length=8)
-
-
-def location_of(title: str) -> str:
-    """Normalise a path or URL, so that equivalent forms compare equal."""
-    if url := re.fullmatch(r"(?i)(https?://[^/]*)(.*)", title):
-        return url[1].lower() + url[2].rstrip("/")
-    return os.path.realpath(title)
 
 
 def _contents(file: Path) -> bytes:

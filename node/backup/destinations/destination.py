@@ -1,18 +1,29 @@
 """The marker that identifies a destination, so that an empty mount point or emptied bucket is not mistaken for it."""
 
 import os
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from node.backup.destinations.cache import DestinationCache, location_of
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.presence import all_destinations, has_tag, tag_digest
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
-from node.backup.last_run import load_backup_status
-from node.backup.receipts import limit_receipt
+from node.backup.paths import BackupPaths
+from node.backup.receipts import drop_results, limit_receipt
 from node.exits import UnavailableError
-from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import ObjectNotFoundError
-from node.sessions.backup_receipts import load_receipts, remove_receipt
+from node.files.failures import reporting_failure
+from node.files.state_file import DamagedFileError
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.sessions.backup_destinations import (
+    Destination,
+    is_bucket,
+    new_destination,
+    save_destinations,
+    with_destination,
+)
+from node.sessions.backup_receipts import load_receipt, save_receipt
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 
@@ -56,46 +67,168 @@ class DestinationKey:
             return None
 
 
+def recognize(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> DestinationCache:
+    """Return the cache of the destination that is at a location now. Writes nothing; raises UnavailableError."""
+    known = DestinationCache(paths, store)
+    _Sighting(paths.state, secrets, store, known).bind()
+    return known
+
+
+def register(state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache) -> None:
+    """Add a destination that has backups to the list, without writing to it. Raises UnavailableError."""
+    sighting = _Sighting(state, secrets, store, known)
+    sighting.bind()
+    sighting.save()
+
+
 def identify(
     status_directory: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache, *, init: bool = False
 ) -> list[str]:
-    """Check that a destination is one of this node's, and mark a new one. Return warnings.
+    """Check that a destination is one of this node's, mark a new one, and point `known` at it. Return warnings.
 
-    Raises UnavailableError, before anything is written, if this node's backups have vanished from it, unless `init` is
-    set.
+    Raises UnavailableError, before anything is written, if this node's backups have vanished from the location, unless
+    `init` is set.
     """
-    key = DestinationKey.of(secrets)
-    marker = key.marker_id(store)
-    expected = known.marker_id()
-    cached = known.cached_snapshots()
-    is_replaced = None not in (marker, expected) and marker != expected
-    if marker is None:
-        account = load_backup_status(status_directory)
-        expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == store.title)
-    else:
-        expects_backups = bool(cached) and not is_replaced
-    if expects_backups and not any(series.list_snapshots(store) for series in SnapshotSeries.all_of(secrets)):
-        limit_receipt(status_directory, store.title, ())
-        if not init:
+    sighting = _Sighting(status_directory, secrets, store, known)
+    sighting.bind()
+    is_unexpected = bool(sighting.marker and sighting.seen_here) and known.destination not in sighting.destinations
+    if sighting.has_vanished():
+        if not (init or (sighting.is_certain and known.destination.may_be_empty)):
+            limit_receipt(status_directory, known.key, ())
             raise UnavailableError(
                 f"{store.title} has none of the snapshots that this node stored there, so nothing was written: mount "
                 "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
             )
-        known.clear()
-        expected = None
-    elif expected is None:
-        known.claim(sorted(cached))  # earlier releases had no marker and kept only this cache
-    if marker is None:
-        marker = expected or os.urandom(16).hex()
-        key.put(store, key.marker, bytes.fromhex(marker))
-    warnings = []
-    if is_replaced:
-        remove_receipt(status_directory, store.title)
-        known.clear()
-        warnings.append(f"{store.title} holds a different backup of this node than last time, such as a second disk")
-    known.save_marker_id(marker)
-    if former := known.former_locations():  # a disk at another mount point is still only one backup
-        for receipt in load_receipts(status_directory):
-            if location_of(receipt.title) in former:
-                limit_receipt(status_directory, receipt.title, ())
-    return warnings
+        sighting.start_over()
+    elif not known.destination.marker:
+        known.claim(sorted(known.cached_snapshots()))  # earlier releases had no marker and kept only this cache
+    sighting.mark()
+    sighting.save()
+    if is_unexpected:
+        return [f"{store.title} holds a different backup of this node than last time: it is listed as {known.label}"]
+    return []
+
+
+class _Sighting:
+    """What is at a location, compared with the list of destinations."""
+
+    def __init__(self, state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache) -> None:
+        self._state = state
+        self._secrets = secrets
+        self._store = store
+        self._known = known
+        self._key = DestinationKey.of(secrets)
+        self.marker = self._key.marker_id(store) or ""
+        self.destinations = all_destinations(state)
+        self.seen_here = [each for each in self.destinations if each.was_at(store.title)]
+        self._added = [
+            each
+            for each in self.destinations
+            if each.is_new and (each.is_at(store.title) if each.is_bucket else has_tag(each, store.title))
+        ]
+        self.is_certain = bool(self.marker or self._added) or is_bucket(store.title)
+        """False for an unmarked directory, which may be an empty mount point or any disk."""
+
+    def bind(self) -> None:
+        """Point the cache at the destination that is here, which may be one that is not listed yet."""
+        matches = self._by_marker() if self.marker else self._without_marker()
+        self._known.destination = (
+            matches[0] if matches else new_destination(self.destinations, self._store.title, self.marker)
+        )
+
+    def _by_marker(self) -> list[Destination]:
+        same = [each for each in self.destinations if each.marker == self.marker]
+        here = [each for each in same if each.is_at(self._store.title)]
+        unmarked = [each for each in self.seen_here if not each.marker and not each.is_new]
+        return here or [each for each in same if self._has_moved_here(each)] or self._added or unmarked
+
+    def _has_moved_here(self, other: Destination) -> bool:
+        """Return whether an entry with the same marker is this disk, and not a copy that exists beside it."""
+        if other.is_bucket or is_bucket(self._store.title):
+            return False
+        try:
+            if os.path.samefile(other.location, self._store.title):
+                return True
+            return self._key.marker_id(DirectoryObjectStore(Path(other.location))) != self.marker
+        except (OSError, UnavailableError):
+            return True
+
+    def _without_marker(self) -> list[Destination]:
+        """Recognise a destination by its snapshots. An empty location stands for the only one that was ever there."""
+        if not self.seen_here:
+            return self._added
+        used = [each for each in self.seen_here if not each.is_new]
+        if not (stored := self._snapshots()) or is_bucket(self._store.title):
+            is_only = len(self.seen_here) == 1 and self.seen_here[0].is_at(self._store.title)
+            return self._added or (used if is_only else [])
+        uncached = []
+        for each in used:
+            self._known.destination = each
+            if not (cached := self._known.cached_snapshots()):
+                uncached.append(each)
+            elif cached & stored:
+                return [each]
+        return self._added or (uncached if len(used) == 1 else [])
+
+    def _snapshots(self) -> set[str]:
+        return {name for series in SnapshotSeries.all_of(self._secrets) for name in series.list_snapshots(self._store)}
+
+    def has_vanished(self) -> bool:
+        """Return whether snapshots are expected here, and there is none."""
+        is_expected = self._known.cached_snapshots() or (self.seen_here and not self.marker)
+        return bool(is_expected) and not self._snapshots()
+
+    def start_over(self) -> None:
+        """Begin a new backup. An unmarked directory may be another disk, so the previous one stays in the list."""
+        if self.is_certain:
+            limit_receipt(self._state, self._known.key, ())
+            self._known.clear()
+        else:
+            self._known.destination = new_destination(self.destinations, self._store.title, os.urandom(16).hex())
+
+    def mark(self) -> None:
+        """Write the marker if it is missing. A copy of another directory gets its own, to tell the two apart."""
+        own = self._known.destination
+        is_copy = any(each.marker == self.marker for each in self.destinations if each != own)
+        if not self.marker:
+            self._write_marker(own.marker or os.urandom(16).hex())
+        elif is_copy and not own.is_bucket and (own.is_new or own not in self.destinations):
+            with suppress(UnavailableError):  # on a full disk, its location has to identify it
+                self._write_marker(os.urandom(16).hex())
+        for each in self._added:
+            if each.tag not in {"", self._key.marker}:
+                with suppress(DeleteRefusedError):
+                    self._store.remove(each.tag)
+
+    def _write_marker(self, marker: str) -> None:
+        self._key.put(self._store, self._key.marker, bytes.fromhex(marker))
+        self.marker = marker
+
+    def save(self) -> None:
+        """Record the destination and its location. A failed write is only reported, as for the cache."""
+        own = replace(self._known.destination, is_new=False, may_be_empty=False)
+        listed = list(self.destinations)
+        if self.marker:
+            sealed = self._key.key.seal(bytes.fromhex(self.marker), self._key.marker.encode())
+            own = replace(own, marker=self.marker, tag=self._key.marker, tag_digest=tag_digest(sealed))
+            # Releases up to 0.4.0 listed a disk once for each of its mount points.
+            former = [each for each in listed if each.marker == self.marker and not each.tag and not each.is_new]
+            for duplicate in (*filter(self._has_moved_here, former), *self._added):
+                if duplicate.key != own.key:
+                    own = self._merge(own, duplicate)
+                    listed.remove(duplicate)
+        is_shared = any(each.key != own.key and each in listed for each in self.seen_here)
+        self._known.destination = replace(own.seen_at(self._store.title), shares_location=is_shared)
+        what = f"the destination {self._store.title} cannot be remembered"
+        # `doctor` names a damaged list.
+        with reporting_failure(self._state.parent, "backup-destinations", what), suppress(DamagedFileError):
+            save_destinations(self._state, with_destination(listed, self._known.destination))
+
+    def _merge(self, own: Destination, duplicate: Destination) -> Destination:
+        if (other := load_receipt(self._state, duplicate.key)) is not None:
+            receipt = load_receipt(self._state, own.key) or replace(other, key=own.key)
+            save_receipt(self._state, replace(receipt, present=receipt.present | other.present))
+        drop_results(self._state, duplicate.key)
+        if duplicate.is_added:
+            own = replace(own, name=duplicate.name, is_added=True, is_retired=False, append_only=duplicate.append_only)
+        return replace(own, locations=[*own.locations, *duplicate.locations])

@@ -88,7 +88,8 @@ def _erase_elsewhere(caller: NodeCaller, console: Console, names: set[str]) -> l
         console.warn(f"the deletion has not reached the backups ({error}): run the same command again")
         rows = []
     attempts = [
-        Remainder("backup", ENCRYPTED_COPY, row["place"], f"until {row['until']} ({row['reason']})") for row in rows
+        Remainder("backup", ENCRYPTED_COPY, row.get("label", row["place"]), f"until {row['until']} ({row['reason']})")
+        for row in rows
     ]
     return find_remains(LocalSessions.of(home), home.backups, sessions, attempts)
 

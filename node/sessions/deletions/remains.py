@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from consensus.ids import SessionId
 from node.sessions import parts
-from node.sessions.backup_receipts import load_receipts
+from node.sessions.backup_receipts import load_receipts, possible_copies
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
@@ -51,14 +51,12 @@ def find_remains(
 
 def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:
     """Yield the backup destinations that may have content of the sessions."""
-    for receipt in load_receipts(backup_state):
-        if receipt.present.isdisjoint(sessions):
-            continue
+    for receipt in possible_copies(backup_state, load_receipts(backup_state), sessions):
         if receipt.append_only:
-            yield Remainder("append_only", ENCRYPTED_COPY, receipt.title, "until this append-only backup is pruned")
+            yield Remainder("append_only", ENCRYPTED_COPY, receipt.label, "until this append-only backup is pruned")
         else:
             yield Remainder(
-                "backup", ENCRYPTED_COPY, receipt.title, "until the node or `lucid-node backup` next reaches it"
+                "backup", ENCRYPTED_COPY, receipt.label, "until the node or `lucid-node backup` next reaches it"
             )
 
 

@@ -1,0 +1,208 @@
+"""Listing, adding, renaming and retiring backup destinations. None of this needs the keys."""
+
+import os
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from typing import Final
+
+from node.backup.destinations.cache import read_access
+from node.backup.destinations.presence import all_destinations, connected_disks, holds_backup, key_at, tag_digest
+from node.backup.known_destinations import known_destinations, remember_destination, settings_for
+from node.backup.last_run import BackupAccount, load_backup_status, load_failed_checks, save_backup_status
+from node.backup.local_lock import backup_lock
+from node.backup.paths import BackupPaths
+from node.backup.receipts import drop_results, shares_disk
+from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsEdit, settings_version
+from node.objectstore.backends import ObjectStore
+from node.ordinary_text import InvalidTextError, validate_text
+from node.sessions.backup_destinations import Destination, new_destination, save_destinations, with_destination
+from node.sessions.backup_receipts import BackupReceipt, load_receipts, possible_copies
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import sessions_in
+from node.store.reading import has_store
+
+NAME_LENGTH: Final = 64
+_SELECTING: Final = ("backup_to", "backup_keys_file", "backup_region", "backup_addressing", "backup_append_only")
+"""The settings that describe one destination."""
+
+
+@dataclass(frozen=True, slots=True)
+class DestinationStatus:
+    """What this node knows about a destination without contacting it."""
+
+    destination: Destination
+    is_connected: bool | None
+    """None for a bucket."""
+    is_automatic: bool
+    account: BackupAccount
+    receipt: BackupReceipt | None
+    sessions: int
+    """The number of sessions that it holds completely, without the deleted ones."""
+    pending_deletions: int
+    """The number of deleted sessions that it may still hold."""
+    failed_check: str
+
+
+def list_destinations(home: Home) -> list[DestinationStatus]:
+    """Return all destinations by name, the retired ones last. Raises CommandError."""
+    configured = home.config().backup_to
+    receipts = {receipt.key: receipt for receipt in load_receipts(home.backups)}
+    checks = load_failed_checks(home.backups)
+    with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
+        deleted = sessions_in(reader, DELETIONS)
+    pending = {copy.key: len(copy.present) for copy in possible_copies(home.backups, receipts.values(), deleted)}
+    rows = []
+    for known in known_destinations(home):
+        each = known.destination.seen_at(known.config.backup_to)
+        account = load_backup_status(home.backups, each.key)
+        if (receipt := receipts.get(each.key)) is not None and not account.made:
+            account = replace(account, made=receipt.made)
+        rows.append(
+            DestinationStatus(
+                each,
+                is_connected=None if each.is_bucket else not known.is_away and os.path.isdir(each.location),
+                is_automatic=each.is_automatic(configured),
+                account=account,
+                receipt=receipt,
+                sessions=0 if receipt is None else len(receipt.complete - deleted),
+                pending_deletions=pending.get(each.key, 0),
+                failed_check=checks.get(each.key, ""),
+            )
+        )
+    return sorted(rows, key=lambda row: (row.destination.is_retired, row.destination.name.casefold()))
+
+
+def add_destination(home: Home, config: Config, store: ObjectStore, name: str = "") -> Destination:
+    """Give automatic backups to a destination, which `config` has opened. It may be new, known or retired.
+
+    The first one becomes backup.to. Raises UsageError, UnavailableError.
+    """
+    with backup_lock(BackupPaths.of(home)):
+        listed = all_destinations(home.backups)
+        key = key_at(home.backups, store.title)
+        marker = os.urandom(16)
+        added = next((each for each in listed if each.key == key), new_destination(listed, store.title, marker.hex()))
+        added = replace(
+            added.seen_at(store.title),
+            name=_valid_name(listed, added, name or added.name),
+            is_added=True,
+            is_new=added.is_new or not key,
+            may_be_empty=True,
+            is_retired=False,
+            append_only=config.backup_append_only,
+        )
+        remember_destination(home.backups, store.title, config)
+        configured = home.config().backup_to
+        edit = None
+        if not configured or (added.is_bucket and added.is_at(configured)):
+            edit = _prepare_settings(
+                home, replace(config, backup_to=store.title, **read_access(home.backups, store.title))
+            )
+        if not key and not added.is_bucket:
+            _refuse_empty_mount_point(home, store)
+            # The marker needs the keys. Until the first backup, this object tells the disk from an empty mount point.
+            added = replace(added, tag=f"new-destination-{marker.hex()}", tag_digest=tag_digest(marker))
+            store.put(added.tag, marker)
+        _save(home, with_destination(listed, added))
+        if edit is not None:
+            edit.save()
+    return added
+
+
+def rename_destination(home: Home, wanted: str, name: str) -> Destination:
+    """Rename the destination with a name, key or location. Raises UsageError, UnavailableError."""
+    with backup_lock(BackupPaths.of(home)):
+        listed = all_destinations(home.backups)
+        found = find_destination(home, wanted)
+        if found not in listed:
+            raise UsageError(f"{found.location} has not been used yet: back up there first")
+        renamed = replace(found, name=_valid_name(listed, found, name))
+        _save(home, with_destination(listed, renamed))
+    return renamed
+
+
+def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> Destination:
+    """Stop backing up to a destination and counting on it. Nothing is removed there.
+
+    It stays in the list as a holder of deleted sessions, unless it is `destroyed`. If it was backup.to, another
+    destination takes its place, or automatic backups end. Raises UsageError, UnavailableError.
+    """
+    with backup_lock(BackupPaths.of(home)):
+        listed = all_destinations(home.backups)
+        found = find_destination(home, wanted)
+        if destroyed and not found.is_new and found.key in connected_disks(home.backups):
+            raise UsageError(f"{found.label} is connected and still has its backup: remove those files first")
+        others = [each for each in listed if each.key != found.key]
+        _replace_in_settings(home, found, others)
+        retired = replace(found, is_retired=True)
+        if found in listed and not (destroyed or found.is_new):
+            _save(home, with_destination(listed, retired))
+        else:
+            _save(home, others)
+            drop_results(home.backups, found.key)
+        _show_newest_status(home, [each for each in others if not each.is_retired])
+    return retired
+
+
+def find_destination(home: Home, wanted: str) -> Destination:
+    """Return the destination with a name or key, or the only one at a location. Raises UsageError."""
+    known = [each.destination for each in known_destinations(home)]
+    named = [each for each in known if wanted == each.key or wanted.casefold() == each.name.casefold()]
+    if len(matches := named or [each for each in known if each.was_at(wanted)]) != 1:
+        raise UsageError(f"there is no destination named {wanted}: `lucid-node backup destinations` lists the names")
+    return matches[0]
+
+
+def _valid_name(listed: list[Destination], destination: Destination, name: str) -> str:
+    try:
+        name = validate_text(" ".join(name.split()), least=1, most=NAME_LENGTH)
+    except InvalidTextError as error:
+        raise UsageError(f"the name cannot be used: {error}") from error
+    if "/" in name:
+        raise UsageError("the name must not contain a slash, which would make it look like a path")
+    if any(each.name.casefold() == name.casefold() and each.key != destination.key for each in listed):
+        raise UsageError(f"another destination is named {name}: choose a different name")
+    return name
+
+
+def _refuse_empty_mount_point(home: Home, store: ObjectStore) -> None:
+    receipts = (receipt for receipt in load_receipts(home.backups) if receipt.destination.was_at(store.title))
+    was_separate = any(not receipt.same_disk for receipt in receipts)
+    if was_separate and not holds_backup(store.title) and shares_disk(BackupPaths.of(home), store):
+        raise UnavailableError(
+            f"no backup disk is mounted at {store.title}, so nothing was written: connect the disk",
+            ErrorId.DIRECTORY_MISSING,
+        )
+
+
+def _replace_in_settings(home: Home, leaving: Destination, others: list[Destination]) -> None:
+    config = home.config()
+    staying = [each for each in others if each.is_automatic(config.backup_to)]
+    if leaving.was_at(config.backup_to) and not any(each.was_at(config.backup_to) for each in staying):
+        wanted = (
+            settings_for(home, config, staying[0], staying[0].location) if staying else replace(config, backup_to="")
+        )
+        if (edit := _prepare_settings(home, wanted)) is not None:
+            edit.save()
+
+
+def _prepare_settings(home: Home, wanted: Config) -> SettingsEdit | None:
+    version = settings_version(home)
+    saved = home.config()
+    changes = {name: getattr(wanted, name) for name in _SELECTING if getattr(wanted, name) != getattr(saved, name)}
+    return SettingsEdit.prepare(home, changes, version) if changes else None
+
+
+def _show_newest_status(home: Home, in_use: list[Destination]) -> None:
+    """Make the node's status that of a destination in use, so that a retired one neither reassures nor warns."""
+    accounts = (load_backup_status(home.backups, each.key) for each in in_use)
+    save_backup_status(home.backups, max(accounts, key=lambda account: account.made, default=BackupAccount()))
+
+
+def _save(home: Home, destinations: list[Destination]) -> None:
+    with explain_os_errors(f"the list of destinations in {home.backups} cannot be written"):
+        save_destinations(home.backups, destinations)

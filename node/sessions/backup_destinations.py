@@ -1,0 +1,195 @@
+"""The list of backup destinations, with their names and where each was seen. Reading it needs no keys.
+
+A destination is recognised by its marker (node/backup/destinations/destination), because disks share and change mount
+points. Its receipt, cache and results are stored under its key, which never changes. Writers hold the backup lock.
+"""
+
+import json
+import os
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import asdict, dataclass, replace
+from itertools import count
+from pathlib import Path
+from typing import Final, TypedDict
+
+from blake3 import blake3
+
+from node.control.schema import json_as
+from node.files.state_file import OnDamage, StateFile
+from pipeline import durable
+
+FILE_NAME: Final = "named-destinations"
+_URL: Final = re.compile(r"(?i)(https?://[^/]*)(.*)")
+_KEY_SUFFIX: Final = re.compile(r"#[0-9a-f]{16}$")
+_DEFAULT_NAME: Final = re.compile(r"(Disk|Bucket) \d+")
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """One backup directory or bucket."""
+
+    key: str
+    """Its first location, with a suffix if another destination was there before."""
+    name: str
+    locations: list[str]
+    """Where it has been seen, the most recent first."""
+    marker: str = ""
+    """The ID in its marker, if that is known."""
+    tag: str = ""
+    """The name of the object by which it is recognised without keys: the marker, once it has one."""
+    tag_digest: str = ""
+    is_added: bool = False
+    """Whether the owner has added it to the automatic backups."""
+    is_new: bool = False
+    """Whether it was unknown when it was added, and has not been used since."""
+    may_be_empty: bool = False
+    """Whether the next backup may start over, because the owner has just added it."""
+    is_retired: bool = False
+    append_only: bool = False
+    """Whether it was added as append-only."""
+    shares_location: bool = False
+    """Whether another destination has been at its location."""
+
+    @property
+    def location(self) -> str:
+        """The path or URL at which it was last seen."""
+        return self.locations[0]
+
+    @property
+    def is_bucket(self) -> bool:
+        """Whether it is on a server."""
+        return is_bucket(self.location)
+
+    @property
+    def label(self) -> str:
+        """Its description in messages. A default name is left out if the location is unambiguous."""
+        if _DEFAULT_NAME.fullmatch(self.name) and not self.shares_location:
+            return self.location
+        return f"{self.name} ({self.location})"
+
+    def was_at(self, title: str) -> bool:
+        """Return whether it has ever been seen at a path or URL."""
+        return bool(title) and location_of(title) in map(location_of, self.locations)
+
+    def is_at(self, title: str) -> bool:
+        """Return whether it was last seen at a path or URL."""
+        return location_of(title) == location_of(self.location)
+
+    def seen_at(self, title: str) -> "Destination":
+        """Return it with a new current location."""
+        return replace(self, locations=list(dict.fromkeys([title, *self.locations])))
+
+    def is_automatic(self, configured: str) -> bool:
+        """Return whether it gets automatic backups. `configured` is the setting backup.to."""
+        return bool(configured) and not self.is_retired and (self.is_added or self.was_at(configured))
+
+
+class _Entry(TypedDict):
+    key: str
+    name: str
+    locations: list[str]
+    marker: str
+    tag: str
+    tag_digest: str
+    is_added: bool
+    is_new: bool
+    may_be_empty: bool
+    is_retired: bool
+    append_only: bool
+    shares_location: bool
+
+
+def _parse(data: bytes) -> list[Destination]:
+    entries = json_as(list[_Entry])(data)
+    if not all(entry["locations"] for entry in entries):
+        raise ValueError("a destination has no location")
+    return [Destination(**entry) for entry in entries]
+
+
+NAMED_DESTINATIONS: Final = StateFile(
+    f"backups/{FILE_NAME}",
+    _parse,
+    OnDamage.IGNORE,
+    "the names of the backup destinations are unknown, and only backup.to gets automatic backups",
+    "run `rm {file}`, and `lucid-node backup add` for each destination",
+)
+DESTINATION_IDS: Final = StateFile(
+    "backups/destinations",
+    json_as(dict[str, str]),
+    OnDamage.IGNORE,
+    "an exchanged backup disk may not be noticed",
+    "run `rm {file}`, and back up to each destination again",
+)
+
+
+def load_destinations(state: Path, keys: Iterable[str] = ()) -> list[Destination]:
+    """Return the listed destinations, and those known only by their marker ID or by the `keys` of their receipts.
+
+    Releases up to 0.4.0 kept no list.
+    """
+    destinations = NAMED_DESTINATIONS.read(state / FILE_NAME) or []
+    markers = DESTINATION_IDS.read(state / "destinations") or {}
+    for key in sorted(set(keys).difference(each.key for each in destinations)):
+        destinations.append(unlisted_destination(destinations, key, markers.get(location_of(key), "")))
+    for key, marker in markers.items():
+        if not any(each.marker == marker or location_of(each.key) == key for each in destinations):
+            destinations.append(unlisted_destination(destinations, key, marker))
+    return _mark_shared(destinations)
+
+
+def save_destinations(state: Path, destinations: list[Destination]) -> None:
+    """Replace the list, unless it is unchanged. Raises OSError, and DamagedFileError rather than hide damage."""
+    destinations = _mark_shared(destinations)
+    state.mkdir(mode=0o700, exist_ok=True)
+    # With the marker IDs, receipts stay with their disks even if the list is lost.
+    markers = {location_of(each.key): each.marker for each in destinations if each.marker}
+    if DESTINATION_IDS.read(state / "destinations") != markers:
+        durable.replace(state / "destinations", json.dumps(markers).encode())
+    if NAMED_DESTINATIONS.read_strictly(state / FILE_NAME) != destinations:
+        durable.replace(state / FILE_NAME, json.dumps([asdict(each) for each in destinations]).encode())
+
+
+def with_destination(destinations: Iterable[Destination], changed: Destination) -> list[Destination]:
+    """Return the list with one destination replaced or appended."""
+    return list({each.key: each for each in (*destinations, changed)}.values())
+
+
+def new_destination(others: Collection[Destination], title: str, marker: str = "") -> Destination:
+    """Return a destination at a location, with an unused key and name."""
+    key = title
+    while any(location_of(other.key) == location_of(key) for other in others):
+        key = f"{title}#{blake3(os.fsencode(key + marker)).hexdigest(length=8)}"
+    return unlisted_destination(others, key, marker).seen_at(title)
+
+
+def unlisted_destination(others: Collection[Destination], key: str, marker: str = "") -> Destination:
+    """Return what a key alone says about its destination, with an unused name."""
+    taken = {other.name.casefold() for other in others}
+    names = (f"{'Bucket' if is_bucket(key) else 'Disk'} {number}" for number in count(1))
+    name = next(name for name in names if name.casefold() not in taken)
+    return Destination(key, name, [_KEY_SUFFIX.sub("", key)], marker)
+
+
+def _mark_shared(destinations: list[Destination]) -> list[Destination]:
+    return [
+        replace(each, shares_location=sum(each.location in other.locations for other in destinations) > 1)
+        for each in destinations
+    ]
+
+
+def cache_folder(state: Path, key: str) -> Path:
+    """Return the directory of a destination's cache and results."""
+    return state / "copies" / blake3(os.fsencode(key)).hexdigest(length=8)
+
+
+def is_bucket(title: str) -> bool:
+    """Return whether a location is a URL."""
+    return _URL.fullmatch(title) is not None
+
+
+def location_of(title: str) -> str:
+    """Normalise a path or URL, so that equivalent forms compare equal."""
+    if url := _URL.fullmatch(title):
+        return url[1].lower() + url[2].rstrip("/")
+    return os.path.realpath(title)
