@@ -5,6 +5,7 @@ from typing import Final
 from node.access.devices import ACCESS_RECORD
 from node.access.login_desktop import PORTAL_CONSENT
 from node.alerts import ALERT
+from node.alerts.desktop import SHOWN_ALERTS
 from node.alerts.state import HEALTH_STATE
 from node.backup.destinations.cache import (
     CACHED_SNAPSHOT,
@@ -93,6 +94,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     SEARCH_REVISION,
     SAVED_POLICY,
     SEND_PROBLEM,
+    SHOWN_ALERTS,
     SIGNED_BATCH,
     STORE_MOVE,
     TAKEN_PAYROLL,

@@ -32,6 +32,7 @@ hold_clock_for_threads()
 if not FUZZING:
     ignore_source_constants()
 forbid_leaks()
+os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"  # alerts would appear on the developer's desktop
 _GUARDED = Path(__file__).with_name("guarded")
 if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # the wrapper keeps tor off the public network
     os.environ["PATH"] = f"{_GUARDED}{os.pathsep}{os.environ['PATH']}"

@@ -113,6 +113,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "jeepney": (
         "pipeline/sources/portal/bus.py",
+        "node/alerts/notification_bus.py",
         "node/sharing/indicator/notification.py",
     ),
     "lmdb": ("node/store/",),

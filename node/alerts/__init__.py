@@ -2,7 +2,7 @@
 
 Any process can queue an alert, whether or not the daemon runs. A pending alert is the file
 HOME/alerts/kept/TIME-NUMBER.json, which also lists the channels that have accepted it. Once delivered, it is renamed to
-TIME-NUMBER.told; the newest hundred of those are kept.
+TIME-NUMBER.told; the newest hundred of those are kept. Files that the disk refuses wait in memory (see `overflow`).
 
 Source: docs/internals/formats.md, "Alerts".
 """
@@ -11,18 +11,19 @@ import json
 import os
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.ids import Millis
+from node.alerts import overflow
 from node.exits import reason
 from node.files.failures import clear_failure, report_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
-from pipeline import durable
 
 SAYS_MAX: Final = 2_000
 KEPT_MAX: Final = 100
@@ -75,7 +76,7 @@ class StoredAlert:
 
 
 def queue_alert(home: Home, alert: Alert) -> bool:
-    """Queue an alert for the running or next daemon to deliver.
+    """Queue an alert for the process that runs upkeep, now or later, to deliver.
 
     Returns False if it cannot be written: a failed alert must not stop the caller's work. `status` reports the failure.
     """
@@ -84,31 +85,60 @@ def queue_alert(home: Home, alert: Alert) -> bool:
     file = _folder(home) / f"{now:020}-{os.urandom(4).hex()}.json"
     try:
         with as_owner(home.path):
-            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            store_alert(StoredAlert(file, alert, Millis(0), ()))
+            disk_error = store_alert(home, StoredAlert(file, alert, Millis(0), ()))
     except OSError as error:
-        report_failure(home.path, "alerts.queue", f"cannot store an alert in {file.parent}: {reason(error)}")
+        _report_storage(home, error)
         return False
-    clear_failure(home.path, "alerts.queue")
+    _report_storage(home, disk_error)
     return True
 
 
-def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
+def _report_storage(home: Home, error: OSError | None) -> None:
+    if error is None:
+        clear_failure(home.path, "alerts.queue")
+    else:
+        report_failure(home.path, "alerts.queue", f"cannot store an alert in {_folder(home)}: {reason(error)}")
+
+
+def alert_names(home: Home) -> list[str]:
+    """Return the file name of each stored alert, oldest first, without reading any."""
+    names = [file.name for file in _in_memory(home)]
+    with suppress(OSError):  # `doctor` reports a directory that cannot be listed
+        names += os.listdir(_folder(home))
+    # A read-only disk keeps the pending file of a delivered alert, and "told" sorts after "json".
+    return [*{name.partition(".")[0]: name for name in sorted(names) if name[0].isdigit()}.values()]
+
+
+def load_alerts(home: Home, which: str = "") -> list[StoredAlert]:
     """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. `doctor` names damaged ones."""
-    files = sorted(_folder(home).glob(f"[0-9]*.{which}"))
-    return [StoredAlert(file, *content) for file in files if (content := ALERT.read(file)) is not None]
+    files = [_folder(home) / name for name in alert_names(home) if name.endswith(which)]
+    copies = _in_memory(home) if files else {}
+    return [StoredAlert(file, *content) for file in files if (content := ALERT.read(copies.get(file, file)))]
 
 
-def store_alert(stored: StoredAlert) -> None:
-    """Store an alert's delivery state. Raises OSError."""
+def store_alert(home: Home, stored: StoredAlert) -> OSError | None:
+    """Store an alert's delivery state. Return the disk's error if it is only in memory. Raises OSError."""
     record = {**asdict(stored.alert), "told": stored.told, "taken": stored.taken}
     file = stored.file.with_suffix(".told") if stored.told else stored.file
-    durable.replace(file, json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))
+    disk_error = overflow.write(home, file, json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))
     if stored.told:
-        stored.file.unlink(missing_ok=True)
+        try:
+            overflow.remove(home, file.with_suffix(".json"))
+        except OSError:
+            if disk_error is None:
+                raise
+    return disk_error
 
 
-def prune_alerts(alerts: Sequence[StoredAlert]) -> None:
+def move_alerts_to_disk(home: Home) -> None:
+    """Store the alerts that wait in memory on the disk, if it accepts them again. Raises OSError."""
+    for file, copy in _in_memory(home).items():
+        if (content := ALERT.read(copy)) and store_alert(home, StoredAlert(file, *content)):
+            return
+        _report_storage(home, None)
+
+
+def prune_alerts(home: Home, alerts: Sequence[StoredAlert]) -> None:
     """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
     done, waiting = (
         [stored for stored in alerts if bool(stored.told) is is_delivered] for is_delivered in (True, False)
@@ -121,9 +151,14 @@ def prune_alerts(alerts: Sequence[StoredAlert]) -> None:
             "`lucid-node alerts` shows what is wrong now"
         )
         notice = Alert(DROPPED, message, since=first.alert.since)
-        store_alert(StoredAlert(first.file, notice, Millis(0), ()))
+        store_alert(home, StoredAlert(first.file, notice, Millis(0), ()))
     for stored in (*done[:-KEPT_MAX], *over):
-        stored.file.unlink(missing_ok=True)
+        overflow.remove(home, stored.file.with_suffix(".json"))  # a leftover would be pending again
+        overflow.remove(home, stored.file)
+
+
+def _in_memory(home: Home) -> dict[Path, Path]:
+    return {file: copy for file, copy in overflow.copies(home).items() if file.parent == _folder(home)}
 
 
 def _folder(home: Home) -> Path:

@@ -18,17 +18,22 @@ from typing import Final, Protocol, TypedDict
 from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
+from node.alerts.desktop import show_on_desktop
 from node.console import format_time
 from node.exits import CommandError, UnavailableError, explain_os_errors
-from node.home.settings import Config
+from node.home.settings import AUTO, Config
 from node.net.endpoints import Endpoint
 from pipeline.clock import wall_ms
 
 SILENCE_S: Final = 60.0
 MESSAGE_BYTES_MAX: Final = 4_095
 """ntfy turns a message of 4,096 bytes or more into an attachment."""
-_ISOLATION: Final = "lucid alerts"
+_CONTENT_REFUSED: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
 _NEVER: Final = "0001-01-01T00:00:00Z"
+
+
+class AlertsRefusedError(UnavailableError):
+    """The receiver refuses these alerts, but may accept fewer or others."""
 
 
 class AlertChannel(Protocol):
@@ -74,7 +79,7 @@ class AlertWebhook:
 
 
 class PushService:
-    """An alert channel that posts readable text to an HTTPS service such as ntfy."""
+    """An alert channel that posts readable text to a service such as ntfy."""
 
     def __init__(self, url: str, socks: Callable[[], Endpoint]) -> None:
         self._url = url
@@ -89,7 +94,7 @@ class PushService:
         for group in _group_by_message([alert for alert in alerts if alert not in self._accepted]):
             outcome = _post(self._url, self._socks, _push_headers(group), b"\n\n".join(map(_paragraph, group)))
             self._accepted.update(group)
-        self._accepted.clear()
+        self._accepted.difference_update(alerts)
         return outcome
 
 
@@ -135,9 +140,11 @@ def _post(url: str, socks: Callable[[], Endpoint], headers: Mapping[str, str], b
     parts = urlsplit(url)
     host = parts.hostname or ""
     server = f"{host}:{parts.port or (443 if parts.scheme == 'https' else 80)}"
+    # Each request takes a new circuit, because services limit or block an exit for what its other users send.
+    isolation = f"lucid-alerts-{os.urandom(8).hex()}"
     try:
         with (
-            closing(HttpClient(None if is_loopback(host) else socks(), _ISOLATION, SILENCE_S)) as client,
+            closing(HttpClient(None if is_loopback(host) else socks(), isolation, SILENCE_S)) as client,
             client.stream("POST", url, {"user-agent": "lucid-node", **headers}, body) as response,
         ):
             status = response.status
@@ -147,6 +154,13 @@ def _post(url: str, socks: Callable[[], Endpoint], headers: Mapping[str, str], b
         ) from error
     except HttpError as error:
         raise UnavailableError(f"cannot send alerts to {server}: {error}") from error
+    if status == HTTPStatus.TOO_MANY_REQUESTS:
+        remedy = "try again later" if is_loopback(host) else "the next attempt takes a new Tor circuit"
+        raise UnavailableError(f"{server} responded with HTTP {status}, because it has had too many requests: {remedy}")
+    if status in _CONTENT_REFUSED:
+        raise AlertsRefusedError(
+            f"{server} responded with HTTP {status}: check alerts.format and alerts.webhook in config.toml"
+        )
     if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
         raise UnavailableError(
             f"{server} responded with HTTP {status}: check alerts.webhook in config.toml, and the receiver"
@@ -223,22 +237,28 @@ def _time(at: int) -> str:
     return datetime.fromtimestamp(at / 1_000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
+_FORMATS: Final[Mapping[str, type[PushService | AlertWebhook]]] = {"text": PushService, "alertmanager": AlertWebhook}
+
+
 def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, AlertChannel]:
     """Return the configured channels by name. `socks` returns a SOCKS endpoint that reaches onions and exits."""
     channels = dict[str, AlertChannel]()
     if config.alerts_file:
         channels["file"] = AlertFile(config.alerts_file)
     if config.alerts_webhook:
-        kind = PushService if urlsplit(config.alerts_webhook).scheme == "https" else AlertWebhook
+        by_scheme = PushService if urlsplit(config.alerts_webhook).scheme == "https" else AlertWebhook
+        kind = by_scheme if config.alerts_format == AUTO else _FORMATS[config.alerts_format]
         channels["webhook"] = kind(config.alerts_webhook, socks)
     return channels
 
 
-def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, ChannelOutcome]:
-    """Send a test alert to each channel, and return the outcomes by channel."""
+def send_test_alert(channels: Mapping[str, AlertChannel], node: str, *, on_desktop: bool) -> dict[str, ChannelOutcome]:
+    """Send a test alert to each channel, and return the outcomes by channel. An absent desktop has none."""
     message = "this is a test: the node sends its alerts here"
     alert = Alert("Test", message, Severity.INFO, since=wall_ms())
     outcomes = dict[str, ChannelOutcome]()
+    if on_desktop and show_on_desktop([alert]):
+        outcomes["desktop"] = {"taken": True, "says": "this desktop"}
     for name, channel in channels.items():
         try:
             outcomes[name] = {"taken": True, "says": channel.send([alert], node)}

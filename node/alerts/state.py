@@ -6,10 +6,10 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 from consensus.ids import Millis
+from node.alerts import overflow
 from node.alerts.rules import HeldAlert
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
-from pipeline import durable
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +48,10 @@ HEALTH_STATE: Final = StateFile("alerts/watched", _parse, OnDamage.REBUILD, "cur
 
 def load_health_state(home: Home) -> HealthState:
     """Load the last result; an empty one if there is none or its file is damaged."""
-    return HEALTH_STATE.read(home.alerts / "watched") or HealthState()
+    return HEALTH_STATE.read(overflow.current(home, home.alerts / "watched")) or HealthState()
 
 
 def store_health_state(home: Home, state: HealthState) -> None:
     """Store a result for the next check. Raises OSError."""
-    home.alerts.mkdir(mode=0o700, exist_ok=True)
     record = {**asdict(state), "held": {name: held._asdict() for name, held in state.held.items()}}
-    durable.replace(home.alerts / "watched", json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))
+    overflow.write(home, home.alerts / "watched", json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))

@@ -1,4 +1,4 @@
-"""Lucid's entries and icon in the desktop's application menu, and its autostart entry.
+"""Lucid's entries and icon in the desktop's application menu, and its autostart entries.
 
 The portal's hidden entry (pipeline/sources/portal/consent) has another name, so that it never hides these.
 
@@ -54,11 +54,12 @@ Terminal=false
 StartupNotify=false
 Categories=Network;RemoteAccess;
 """
+RECORD_NAMES: Final = "Name=Record Logins with Lucid\nName[de]=Anmeldungen mit Lucid aufzeichnen"
+START_NAMES: Final = "Name=Lucid Backups and Alerts\nName[de]=Lucid: Sicherungen und Warnmeldungen"
 _AUTOSTART_TEXT: Final = """\
 [Desktop Entry]
 Type=Application
-Name=Record Logins with Lucid
-Name[de]=Anmeldungen mit Lucid aufzeichnen
+{names}
 Icon=lucid-node
 Exec={command}
 Terminal=false
@@ -97,9 +98,9 @@ def remove_entry(share: Path) -> list[Path]:
     return gone
 
 
-def install_autostart(file: Path, command: Sequence[str]) -> None:
-    """Write the entry that records each login. Raises CommandError."""
-    text = _AUTOSTART_TEXT.format(command=" ".join(map(_quote, command)))
+def install_autostart(file: Path, names: str, command: Sequence[str]) -> None:
+    """Write an entry that runs a command at each login. Raises CommandError."""
+    text = _AUTOSTART_TEXT.format(names=names, command=" ".join(map(_quote, command)))
     with explain_os_errors(f"{file} cannot be written"):
         file.parent.mkdir(parents=True, exist_ok=True)
         durable.replace(file, text.encode(), 0o644)

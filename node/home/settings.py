@@ -375,9 +375,9 @@ class Config:
     alerts_webhook: str = _setting(
         "alerts.webhook",
         "",
-        "A URL to which alerts are posted. An http:// URL must be an onion service or on this machine, and gets the "
-        "format of Prometheus Alertmanager. An https:// URL, such as a topic of ntfy, gets plain text through a Tor "
-        "exit: that service can read your alerts, but does not see your IP address.",
+        "A URL to which alerts are posted. An http:// URL must be an onion service or on this machine. An https:// "
+        "URL, such as a topic of ntfy, is reached through a Tor exit: that service can read your alerts, but does not "
+        "see your IP address.",
         TextFormat(
             rf"|(?ai:http://(?:127\.0\.0\.1|localhost|[a-z2-7]{{56}}\.onion)|https://{_REMOTE_HOST})"
             rf"(?::{_PORT})?(?:/[!-~]*)?",
@@ -385,6 +385,16 @@ class Config:
             "alerts leave this machine only through tor",
             is_secret=True,
         ),
+    )
+    alerts_format: str = _setting(
+        "alerts.format",
+        AUTO,
+        'What the webhook receives: "text" for a push service such as ntfy, or "alertmanager" for the JSON of '
+        'Prometheus Alertmanager, which includes the node ID. "auto" means text for https:// and JSON for http://.',
+        _one_of(AUTO, "text", "alertmanager"),
+    )
+    alerts_desktop: bool = _setting(
+        "alerts.desktop", default=True, description="Show alerts as notifications on this user's desktop."
     )
     alerts_report: bool = _setting(
         "alerts.report",

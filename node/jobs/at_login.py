@@ -12,7 +12,8 @@ from typing import Final
 import trio
 
 from node.alerts import Alert, Severity, queue_alert
-from node.appliance.desktop_entry import autostart_command, install_autostart, remove_autostart
+from node.alerts.desktop import LOGIN_NOT_RECORDED
+from node.appliance.desktop_entry import RECORD_NAMES, autostart_command, install_autostart, remove_autostart
 from node.appliance.installed_versions import Versions
 from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
@@ -21,6 +22,7 @@ from node.home.data_directory import Home
 from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
 from node.sharing.indicator import Decision, Question
 from node.sharing.indicator.notification import RECORDING_TITLE, notify
+from node.sharing.indicator.view import Choices
 from node.wallet.passphrases import keys_without_prompt, use_unlocked, vault_bytes
 from node.wallet.tpm import unseal
 from node.wallet.vault import Secrets, open_vault
@@ -51,15 +53,21 @@ def login_recording() -> LoginRecording:
 def enable_login_recording(home: Home, request: RecordRequest, passphrase_file: str | None) -> LoginRecording:
     """Record this user's future logins with these options, if the keys unlock unattended. Raises CommandError."""
     check_login_request(home, request)
+    words = [*login_program(home, passphrase_file), "record", "--at-login", "start", *_options(request)]
+    unlock_unattended(home, passphrase_file)
+    install_autostart(login_recording().entry, RECORD_NAMES, words)
+    return login_recording()
+
+
+def login_program(home: Home, passphrase_file: str | None) -> list[str]:
+    """Return the program and the global options for an autostart entry. Raises UsageError."""
     words = [*_program(), "--home", str(home.path.absolute())]
     if name := data_directory.passphrase_file(passphrase_file):  # a login may lack this process's environment
         file = Path(name).absolute()
         if file.is_relative_to("/dev") or file.is_relative_to("/proc") or file.is_fifo():
             raise UsageError(f"{name} cannot be read again at each login: put the passphrase in a regular file")
         words += ["--passphrase-file", str(file)]
-    unlock_unattended(home, passphrase_file)
-    install_autostart(login_recording().entry, [*words, "record", "--at-login", "start", *_options(request)])
-    return login_recording()
+    return words
 
 
 def disable_login_recording() -> LoginRecording:
@@ -129,11 +137,7 @@ class Login:
 
     async def stop_at_logout(self, stop: trio.Event) -> None:
         """Set `stop` when the display closes. A recorder would wait for it to return, and so record the next login."""
-        with suppress(ConnectionError):
-            while True:
-                await trio.lowlevel.wait_readable(self._connection)
-                if not self._connection.recv(4096):
-                    break
+        await _wait_closed(self._connection)
         stop.set()
 
     async def release_at(self, stop: trio.Event) -> None:
@@ -160,6 +164,20 @@ def claim_login() -> Iterator[Login]:
         yield Login(connection, lock)
 
 
+async def wait_for_logout() -> None:
+    """Return when the login that this process runs in has ended. Raises UnavailableError."""
+    with _connect(data_directory.display() or "") as connection:
+        await _wait_closed(connection)
+
+
+async def _wait_closed(connection: socket.socket) -> None:
+    with suppress(ConnectionError):
+        while True:
+            await trio.lowlevel.wait_readable(connection)
+            if not connection.recv(4096):
+                break
+
+
 def _connect(display: str) -> socket.socket:
     """Return an idle connection that ends with the login: to the compositor, which outlives Xwayland, or else to X."""
     if data_directory.is_wayland() and (path := find_socket(display)) is not None:
@@ -177,12 +195,17 @@ async def report_failure(home: Home, cause: str) -> None:
     """Queue an alert that this login is not being recorded, and show a notification until the user closes it."""
     text = f"login is not being recorded: {cause}"
     if os.path.exists(home.version):  # queueing would create a missing directory, perhaps on an empty mount point
-        queue_alert(home, Alert("LoginNotRecorded", f"a desktop {text}", Severity.CRITICAL))
-    question = Question(0, f"This {text}", (("deny", "Close"),), blocks_input=True)
+        queue_alert(home, Alert(LOGIN_NOT_RECORDED, f"a desktop {text}", Severity.CRITICAL))
+    await ask_at_login(RECORDING_TITLE, f"This {text}")
+
+
+async def ask_at_login(title: str, text: str, choices: Choices = (("deny", "Close"),)) -> Decision | None:
+    """Show a notification until the user answers or closes it. Return None if no notification server appears."""
+    question = Question(0, text, choices, blocks_input=True)
     answers = list[Decision]()
     deadline = trio.current_time() + SERVER_WAIT_S
     while True:
-        await notify(question, answers.append, RECORDING_TITLE)
+        await notify(question, answers.append, title)
         if answers or trio.current_time() >= deadline:
-            return
+            return answers[0] if answers else None
         await trio.sleep(1)

@@ -4,7 +4,9 @@ Sources: RFC 9106 (Argon2id), RFC 6238 (TOTP).
 """
 
 import base64
+import hashlib
 import hmac
+import os
 import re
 import secrets
 from typing import Final
@@ -45,8 +47,12 @@ def code_at(secret: str, step: int) -> str:
 
 
 def otpauth(name: str, secret: str) -> str:
-    """Return the URI that an authenticator app reads from a QR code. The account may not have a name yet."""
-    label = f"Lucid:{quote(name)}" if name else "Lucid"
+    """Return the URI that an authenticator app reads from a QR code. The account may not have a name yet.
+
+    Some apps overwrite an entry with the same label, and many machines have the same host name, so a tag follows it.
+    """
+    machine = f"{os.uname().nodename.partition('.')[0][:20]}-{hashlib.sha256(secret.encode()).hexdigest()[:4]}"
+    label = "Lucid:" + quote(f"{name}@{machine}" if name else machine, safe="@", errors="replace")
     return f"otpauth://totp/{label}?secret={secret}&issuer=Lucid"
 
 

@@ -363,7 +363,7 @@ def test_web_links_accounts_and_tokens_are_managed(home: Path, typed: Typed, pas
     code, _, output = typed("web", "account", "add", "ann")
     assert (code, "--account-passphrase-file" in output) == (2, True)
     _, made, _ = typed("web", "account", "add", "ann", "--account-passphrase-file", passphrase)
-    assert made["otpauth"].startswith("otpauth://totp/Lucid:ann?secret=")
+    assert made["otpauth"].startswith("otpauth://totp/Lucid:ann@")
     assert typed("web", "account", "list")[1] == {"accounts": [{"name": "ann", "role": "observer"}]}
     assert typed("web", "account", "remove", "ann")[0] == 0
     assert typed("web", "account", "remove", "ann")[0] == 2

@@ -35,11 +35,13 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
     import trio
 
     from node.access.listener import serve_access
+    from node.jobs.locked_keys import reporting_locked_keys
     from node.log import EventLog
     from node.wallet.passphrases import passphrase_of, vault_bytes
 
     home.check()
-    phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
+    with reporting_locked_keys(home):
+        phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
     trio.run(serve_access, home, phrase, EventLog(), passphrase_file(args.passphrase_file) or "")
     return DONE
 

@@ -7,6 +7,7 @@ from functools import partial
 import trio
 
 from node import value_parsers
+from node.commands.backup_reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.record_terminal import RecordTerminal
 from node.commands.options import CommandParser, SingleValue, logged
@@ -31,6 +32,7 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
     request.check(has_indicator=args.indicator)
     home.check()
     home.config()  # report invalid settings before asking for the passphrase
+    mention_overdue_backup(home, console)
     return run_record_request(request, home, console, unlock(home, args.passphrase_file), has_indicator=args.indicator)
 
 

@@ -12,6 +12,7 @@ from node.console import Console
 from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.jobs import at_login
+from node.jobs.locked_keys import reporting_locked_keys
 from node.runtime import entrypoint
 from node.sessions.recording.record import record
 from node.sessions.recording.recorder import Recorder, RecordingInput
@@ -60,7 +61,8 @@ def _record(request: RecordRequest, passphrase_file: str | None, home: Home, con
     try:
         # The recorder stops when its output closes, and whatever the desktop attached to it may close at any time.
         with at_login.claim_login() as login, open(os.devnull, "w", encoding="utf-8") as nowhere:
-            secrets = at_login.unlock_unattended(home, passphrase_file)
+            with reporting_locked_keys(home, may_prompt=False):
+                secrets = at_login.unlock_unattended(home, passphrase_file)
             quiet = Console(out=nowhere, err=console.err)
             with _LoginTerminal(home, quiet, login) as terminal:
                 result = trio.run(partial(record, home, secrets, request, observer=terminal))

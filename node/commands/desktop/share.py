@@ -9,6 +9,7 @@ from pathlib import Path
 import trio
 
 from node import value_parsers
+from node.commands.backup_reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.policy import policy_from_options
 from node.commands.desktop.record import add_portal_options
@@ -39,6 +40,7 @@ def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
     }
     request = ShareRequest(**options).resolve(home)
     secrets, is_new = open_or_create(home, args.passphrase_file, console)
+    mention_overdue_backup(home, console)
     if is_new and args.detach:
         console.warn(BACK_UP_KEYS)
     try:

@@ -18,7 +18,7 @@ from typing import Final
 import trio
 
 from node.appliance.desktop_entry import install_entry, remove_entry
-from node.commands.options import CommandParser, logged
+from node.commands.options import CommandParser, SingleValue, logged
 from node.console import Console
 from node.control.client import answers, stop_daemon
 from node.exits import DONE, CommandError, UnavailableError, reason
@@ -50,6 +50,11 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
     has_browser = not args.no_browser and data_directory.display() is not None
     show = partial(_show_link, console, has_browser=has_browser)
     daemon = BackgroundDaemon(home)
+    if args.at_login:
+        from node.commands.getting_started.open_at_login import run_at_login  # it loads the X11 and D-Bus libraries
+
+        unlock = partial(_set_up, home, daemon, "unlock", show)
+        return run_at_login(args.at_login, args.passphrase_file, home, console, unlock)
     with _showing_failure(console, has_browser=has_browser):
         is_running = answers(home.path)
         is_new = not (is_running or home.vault.exists() or home.version.exists())
@@ -203,7 +208,7 @@ def quit_node(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_open(parser: CommandParser) -> None:
     """Define `lucid-node open`."""
     parser.describe(
-        logged(open_web_ui),
+        logged(open_web_ui, lambda args: None if args.at_login == "status" else args.command_name),
         "Signs you in to the web UI in your browser, and starts the node in the background if it is not running. "
         "The first time, the browser leads you through creating and backing up your keys, or restores a backup. "
         "Without a terminal, it also asks for the vault's passphrase. `lucid-node quit` stops the node.",
@@ -214,6 +219,7 @@ def define_open(parser: CommandParser) -> None:
             "lucid-node open --share",
             "lucid-node open --no-browser",
             "lucid-node open --install",
+            "lucid-node open --at-login",
         ],
     )
     choice = parser.add_mutually_exclusive_group()
@@ -225,6 +231,15 @@ def define_open(parser: CommandParser) -> None:
         "--install", action="store_true", help="only add Lucid to the application menu, as root for all users"
     )
     choice.add_argument("--remove", action="store_true", help="only remove Lucid from the application menu")
+    choice.add_argument(
+        "--at-login",
+        nargs="?",
+        const="on",
+        choices=("on", "off", "status", "start"),
+        action=SingleValue,
+        help="turn starting the node at every desktop login on (the default) or off, so that backups continue after a "
+        "reboot; `status` exits with 1 if it is off, and `start` starts it as a login does",
+    )
 
 
 def define_quit(parser: CommandParser) -> None:

@@ -45,7 +45,8 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
     config = home.config()
     channels = channels_of(config, partial(exit_socks_endpoint, home, config))
     if not channels:
-        console.say("", "Alerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
+        where = "appear only on this machine's desktop" if config.alerts_desktop else "are not delivered anywhere"
+        console.say("", f"Alerts {where}: set a file or a webhook under [alerts] in config.toml.")
     firing = [{"alert": name, "since": one.since, "says": one.says} for name, one in last.firing.items()]
     listed = [{**alert_to_json(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in history]
     for row in listed:
@@ -60,12 +61,16 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     config = home.config()
     tor, progress = ExitStack(), console.progress("tor")
     channels = channels_of(config, lambda: tor.enter_context(open_exit_socks(home, config, progress.show)))
-    if not channels:
-        raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
     status = status_of(home)
+    node = status["node"] if status["running"] else (public_node_id(home) or b"").hex()
     with tor:
-        came = send_test_alert(channels, status["node"] if status["running"] else (public_node_id(home) or b"").hex())
+        came = send_test_alert(channels, node, on_desktop=config.alerts_desktop)
     progress.end()
+    if not came:
+        raise UsageError(
+            "no alert channel is configured, and no desktop shows alerts: "
+            f"set a file or a webhook under [alerts] in {home.settings}"
+        )
     for name, outcome in came.items():
         console.say(f"{name}: {'delivered to ' if outcome['taken'] else 'NOT DELIVERED, '}{outcome['says']}")
     console.result({"channels": came})
@@ -90,11 +95,11 @@ def define_alerts(parser: CommandParser) -> None:
     """Define `lucid-node alerts`."""
     parser.describe(
         not_logged(alerts),
-        "A running node checks its health every five minutes, and sends alerts to the file and the webhook that are "
-        "set under [alerts] in config.toml.",
+        "A running node checks its health every five minutes. It shows alerts on the desktop, and sends them to the "
+        "file and the webhook that are set under [alerts] in config.toml.",
         examples=["lucid-node alerts"],
     )
-    parser.add_command("test", "send a test alert to the configured file and webhook", _define_test)
+    parser.add_command("test", "send a test alert to the desktop and the configured file and webhook", _define_test)
     parser.add_command("rules", "print the alerts as Prometheus alerting rules", _define_rules)
 
 

@@ -14,11 +14,13 @@ from node.daemon.standalone import StandaloneDaemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import check_onion_services
+from node.jobs.locked_keys import reporting_locked_keys
 from node.log import LEVELS, EventLog, ListenerLog
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
 from node.store import StoreBusyError
 from node.wallet.passphrases import unlock
+from node.wallet.vault import Secrets
 from node.web.accounts import Accounts
 from pipeline.session import cause
 from pipeline.stores import NoSpaceError
@@ -72,11 +74,16 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"{home.path} has not joined a network: ask a member for an invitation or the network file, and run "
             "`lucid-node network join FILE`, or run without one: `lucid-node run --standalone`"
         )
-    secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
+    secrets = await trio.to_thread.run_sync(_unlock, home, args.passphrase_file)
     log = EventLog(args.log_level, as_json=args.log_json)
     ListenerLog(log).install()
     await run_node(home, config, terms, secrets, log, partial(_announce, console=console))
     return DONE
+
+
+def _unlock(home: Home, passphrase_file: str | None) -> Secrets:
+    with reporting_locked_keys(home):
+        return unlock(home, passphrase_file)
 
 
 def _announce(daemon: "Daemon | StandaloneDaemon", console: Console) -> None:

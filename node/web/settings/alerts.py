@@ -10,7 +10,7 @@ from fastapi.responses import Response
 from node.alerts import load_alerts
 from node.alerts.channels import channels_of, send_test_alert
 from node.exits import UsageError
-from node.home.data_directory import Home
+from node.home.data_directory import Home, is_desktop_session
 from node.transport_setup import open_exit_socks
 from node.wallet.passphrases import public_node_id
 from node.web.auth import OPERATOR, Authenticated, Form
@@ -27,16 +27,18 @@ TEMPLATE: Final = "settings_alerts.html"
 def _page_values(home: Home) -> dict[str, object]:
     forms = group_forms(home, "/settings/alerts")
     config = home.config()
-    return forms | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
+    has_channel = bool(config.alerts_file or config.alerts_webhook or (config.alerts_desktop and is_desktop_session()))
+    return forms | {"has_channel": has_channel, "alerts": load_alerts(home)[::-1]}
 
 
 def _send_test(home: Home) -> Mapping[str, Mapping[str, object]]:
     config = home.config()
     with ExitStack() as tor:  # a node without a network has no tor until it restarts with the new webhook
         channels = channels_of(config, lambda: tor.enter_context(open_exit_socks(home, config, lambda _progress: None)))
-        if not channels:
-            raise UsageError("no alert channel is configured: save a file or a webhook first")
-        return send_test_alert(channels, (public_node_id(home) or b"").hex())
+        outcomes = send_test_alert(channels, (public_node_id(home) or b"").hex(), on_desktop=config.alerts_desktop)
+    if not outcomes:
+        raise UsageError("no alert channel is configured, and no desktop shows alerts: save a file or a webhook first")
+    return outcomes
 
 
 @router.get("", dependencies=[NOT_LOGGED])

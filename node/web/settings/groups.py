@@ -98,6 +98,8 @@ LABELS: Final[Mapping[str, str]] = {
     "backup_months": _("Monthly backups to keep"),
     "alerts_file": _("Write alerts to a file"),
     "alerts_webhook": _("Send alerts to a web address"),
+    "alerts_format": _("Format for the web address"),
+    "alerts_desktop": _("Show alerts on the desktop"),
     "alerts_report": _("Send a weekly report too"),
     "transport": _("Transport"),
     "listen": _("Address for other nodes"),
@@ -147,6 +149,8 @@ HINTS: Final[Mapping[str, str]] = {
     "backup_months": _("One for each of the last months."),
     "alerts_file": _("A full path that ends in .jsonl or .log."),
     "alerts_webhook": _("For example a topic of ntfy. It is reached through Tor, and can read your alerts."),
+    "alerts_format": _("Choose plain text for your own ntfy server."),
+    "alerts_desktop": _("They can appear in a recording or a shared screen."),
     "alerts_report": _("It sums up sessions, backups and problems."),
     "traffic_gb_per_month": _("0 means no limit. Your own recordings can exceed it."),
     "replica_mbit_per_s": _("0 means no limit. Live sessions are never limited."),
@@ -170,6 +174,11 @@ CAUTIONS: Final[Mapping[str, str]] = {
 
 CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
     "sound": {"off": _("No sound"), "desktop": _("The computer's sound"), "mic": _("Microphone")},
+    "alerts_format": {
+        "auto": _("Depending on the address"),
+        "text": _("Plain text"),
+        "alertmanager": _("JSON for Alertmanager"),
+    },
     "timestamps": {"ask": _("Not decided yet"), "on": _("Request them"), "off": _("Do not request them")},
 }
 _LABEL_OF_PATH: Final = {spec.path: LABELS[key] for key, spec in SETTINGS.items()}

@@ -41,7 +41,8 @@ def run(home, capsys):
 def test_devices_are_added_listed_renamed_and_revoked(home, run):
     added = run("access", "add", "Büro PC", "--totp", "--level", "full", "--lasts", "2 days")
     assert read_link(f"<{added['link'].replace('#', '%23')}>.") == load_record(home).link(load_record(home).devices[0])
-    assert added["otpauth"].startswith("otpauth://totp/Lucid:B%C3%BCro%20PC?secret=" + added["totp_secret"])
+    assert added["otpauth"].startswith("otpauth://totp/Lucid:B%C3%BCro%20PC@")
+    assert f"?secret={added['totp_secret']}&" in added["otpauth"]
     run("access", "rename", "bu\u0308ro pc", "office")
     assert run("access", "link", "office")["link"] == added["link"]
     listing = run("access")
