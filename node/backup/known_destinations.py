@@ -1,5 +1,6 @@
 """The destinations that this node has used or is set to use, and how to reach them again."""
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
@@ -7,12 +8,12 @@ from pathlib import Path
 
 from node.backup.destinations.cache import AccessOptions, read_access, save_access
 from node.backup.destinations.connection import open_destination
-from node.backup.destinations.presence import all_destinations, backup_targets, find_disks, is_unused
-from node.exits import CommandError
+from node.backup.destinations.presence import all_destinations, backup_targets, find_disks, is_unused, key_at
+from node.exits import CommandError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import Destination, new_destination
+from node.sessions.backup_destinations import Destination, location_of, new_destination
 from node.sessions.backup_receipts import load_receipt
 
 
@@ -74,13 +75,36 @@ def connected_destinations(home: Home) -> list[Config]:
     return settings
 
 
+def select_destination(home: Home, config: Config, wanted: str) -> Config:
+    """Return the settings for a path, URL or name. The default is backup.to, or a connected destination in its absence.
+
+    Raises UnavailableError for the name of a disk that is away.
+    """
+    if not (listed := all_destinations(home.backups)):
+        return replace(config, backup_to=wanted or config.backup_to)
+    if not wanted:
+        connected = connected_destinations(home)
+        configured = [each for each in connected if location_of(each.backup_to) == location_of(config.backup_to)]
+        return [*configured, *connected, config][0]
+    here = key_at(home.backups, wanted)
+    for each in listed:
+        if each.key == here and each.is_added:
+            return settings_for(home, config, each, wanted)
+        if each.name.casefold() == wanted.casefold() and not os.path.lexists(wanted):
+            location = each.location if each.is_bucket else find_disks(listed).get(each.key)
+            if location is None:
+                raise UnavailableError(f"{each.label} is not connected: connect its disk", ErrorId.DIRECTORY_MISSING)
+            return settings_for(home, config, each, location)
+    return replace(config, backup_to=wanted)
+
+
 def settings_for(home: Home, config: Config, destination: Destination, location: str) -> Config:
     """Return the settings for a backup to a destination at its current location."""
     used = replace(config, **read_access(home.backups, destination.location))
-    append_only = destination.append_only
+    append_only = destination.append_only if destination.is_added else used.backup_append_only
     if destination.seen_at(location).was_at(config.backup_to):
         used = config if config.backup_keys_file else used
-        append_only |= config.backup_append_only
+        append_only = destination.append_only or config.backup_append_only
     return replace(used, backup_to=location, backup_append_only=append_only)
 
 

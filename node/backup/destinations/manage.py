@@ -114,7 +114,7 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
 
 
 def rename_destination(home: Home, wanted: str, name: str) -> Destination:
-    """Rename the destination with a name, key or location. Raises UsageError, UnavailableError."""
+    """Rename the destination with a name or key. Raises UsageError, UnavailableError."""
     with backup_lock(BackupPaths.of(home)):
         listed = all_destinations(home.backups)
         found = find_destination(home, wanted)
@@ -149,10 +149,10 @@ def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> D
 
 
 def find_destination(home: Home, wanted: str) -> Destination:
-    """Return the destination with a name or key, or the only one at a location. Raises UsageError."""
+    """Return the destination with a name or key. Raises UsageError."""
     known = [each.destination for each in known_destinations(home)]
-    named = [each for each in known if wanted == each.key or wanted.casefold() == each.name.casefold()]
-    if len(matches := named or [each for each in known if each.was_at(wanted)]) != 1:
+    matches = [each for each in known if wanted == each.key or wanted.casefold() == each.name.casefold()]
+    if not matches:
         raise UsageError(f"there is no destination named {wanted}: `lucid-node backup destinations` lists the names")
     return matches[0]
 
