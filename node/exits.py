@@ -86,6 +86,7 @@ class ErrorId(StrEnum):
     DIRECTORY_MISSING = auto()
     DIRECTORY_UNWRITABLE = auto()
     BACKUP_NOT_FOUND = auto()
+    BACKUP_UNREADABLE = auto()
 
 
 class ErrorFields(TypedDict, total=False):

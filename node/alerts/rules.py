@@ -69,6 +69,13 @@ RULES: Final = (
     AlertRule("WorkFails", Severity.WARNING, "background work keeps failing", ("work.failed",), 15 * MINUTE_MS),
     AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
     AlertRule(
+        "RestoreUndecided",
+        Severity.WARNING,
+        "say whether this restore replaces the original",
+        ("backup.trial_undecided",),
+        HOUR_MS,
+    ),
+    AlertRule(
         "BackupUnsafe",
         Severity.WARNING,
         "the backup does not protect the recordings",

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, NotRequired, TypedDict
 
-from node.control.declaration import DaemonCall
+from node.control.declaration import DaemonCall, NoFields
 
 
 class BackupsArguments(TypedDict):
@@ -40,4 +40,20 @@ BACKUPS: Final = DaemonCall(
     BackupsResult,
     "Queue a backup or a restore test.",
     details="Apart from `erase`, only available if a backup destination is configured.",
+)
+
+
+class ImportRecordsResult(TypedDict):
+    """The result of `import_records`."""
+
+    added: Annotated[list[str], "The sessions that are new here."]
+    deleted: Annotated[list[str], "The sessions to which a deletion in the backup was applied."]
+
+
+IMPORT_RECORDS: Final = DaemonCall(
+    "import_records",
+    NoFields,
+    ImportRecordsResult,
+    "Store the records of sessions from a backup, for `lucid-node backup add-sessions`.",
+    file="the records",
 )

@@ -29,6 +29,7 @@ from node.sessions.backup_receipts import BackupReceipt, load_receipt, unrecorde
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
+from node.sessions.trial_restore import UNTIL_REPLACED, is_trial, refuse_in_trial
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
 
@@ -101,6 +102,11 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
     with open_for_reading(home.records) as reader:
         if not reader.count(DELETIONS):
             return []
+        if is_trial(home.backups):
+            kept = ((each, _possibly_stored(home.backups, each, reader)) for each in all_destinations(home.backups))
+            return [
+                DestinationErasure(each, left, "this is a trial restore", UNTIL_REPLACED) for each, left in kept if left
+            ]
         reached = [_attempt(home, secrets, reader, known) for known in destinations if not known.is_away]
         results = {result.destination.key: result for result in reached}
         # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
@@ -119,6 +125,7 @@ def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestinati
         return result
     try:
         check_access(paths.state)
+        refuse_in_trial(paths.state)
         with open_known(home, known.config) as store, erasure_lock(paths):
             return _erase(paths, secrets, reader, store, append_only=known.config.backup_append_only)
     except BackupRunningError:

@@ -16,6 +16,7 @@ from node.backup.receipts import limit_receipt
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
 from node.sessions.backup_receipts import load_receipt, save_receipt
+from node.sessions.trial_restore import refuse_in_trial
 from node.wallet.vault import Secrets
 
 
@@ -44,6 +45,7 @@ def forget(
 
     Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
+    refuse_in_trial(paths.state)
     known = recognize(paths, secrets, store)
     series = SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(store, DestinationKey.of(secrets), known)

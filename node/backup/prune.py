@@ -161,8 +161,8 @@ def compare_all(
             faults.append(
                 f"{format_count(result.extra, 'session')} of {snapshot.title}, "
                 "which this node has lost or another machine "
-                f"recorded. That snapshot was kept: `lucid-node backup restore DIR --snapshot {snapshot_id(name)}` "
-                f"restores it, and {forget} removes it"
+                "recorded. That snapshot was kept: `lucid-node backup add-sessions` adds its sessions here, "
+                f"`lucid-node backup restore DIR --snapshot {snapshot_id(name)}` restores it, and {forget} removes it"
             )
         elif not result.is_readable:
             warnings.append(f"{snapshot.title} is damaged and was kept: {forget} removes it")

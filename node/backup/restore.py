@@ -35,7 +35,7 @@ from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.recordings import FaultReport
 from node.backup.restore_target import check_vault, prepare_target
 from node.console import format_count, format_time
-from node.exits import UnavailableError, reason
+from node.exits import UnavailableError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
@@ -45,6 +45,7 @@ from node.sessions.keys.key_export import era_keys
 from node.sessions.open_home import open_store
 from node.sessions.records import Row, sessions_in, sessions_missing_records
 from node.sessions.storage.tiers import chunks_of
+from node.sessions.trial_restore import answer_trial, begin_trial
 from node.store import Put
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import TieredChunks
@@ -132,6 +133,8 @@ class RestoreRequest:
     all_here: bool = False
     """Whether to restore the recordings that were at `store.chunks_to` as well."""
     append_only: bool = False
+    replaces_original: bool | None = None
+    """The owner's answer. Unless it is True, the directory is a trial (node/sessions/trial_restore)."""
 
 
 def restore_home(
@@ -157,6 +160,8 @@ def restore_home(
             raise
     for warning in restored.warnings:
         warn(warning)
+    with explain_os_errors(f"{target.backups} cannot be written"):
+        answer_trial(target.backups, replaces_original=request.replaces_original)
     if request.append_only and (receipt := load_receipt(target.backups, store.title)) is not None:
         save_receipt(target.backups, replace(receipt, append_only=True))
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
@@ -240,6 +245,7 @@ def restore(
         if imported is not None and imported.era > eras.era:
             eras = imported
         write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
+        begin_trial(home.backups)
         durable.replace(home.vault, opened.vault)
         durable.replace(home.version, records.version, 0o644)
         home.restoring.unlink()
@@ -296,11 +302,16 @@ def _fill(home: Home, contents: Iterable[tuple[bytes, bytes]]) -> tuple[bytes, b
     return version, with_recordings
 
 
-def _write_small_file(root: Path, path: Path, data: bytes) -> None:
-    """Write without waiting for the disk: a resumed restore writes all of these again, and there can be a million."""
+def create_parents(root: Path, path: Path) -> None:
+    """Create the private directories between a data directory and one of its files."""
     if not path.parent.is_dir():
         for folder in reversed(path.relative_to(root).parents):
             (root / folder).mkdir(mode=0o700, exist_ok=True)
+
+
+def _write_small_file(root: Path, path: Path, data: bytes) -> None:
+    """Write without waiting for the disk: a resumed restore writes all of these again, and there can be a million."""
+    create_parents(root, path)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
         file.write(data)
 

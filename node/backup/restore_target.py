@@ -44,7 +44,8 @@ def check_target(home: Home) -> None:
 
 
 def _not_empty(home: Home) -> UsageError:
-    return UsageError(f"{home.path} is not empty: choose a new directory; nothing was changed")
+    adding = ", or add the backup's sessions to it with `lucid-node backup add-sessions`" if home.vault.exists() else ""
+    return UsageError(f"{home.path} is not empty: choose a new directory{adding}; nothing was changed")
 
 
 def _is_partial(home: Home) -> bool:

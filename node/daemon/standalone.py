@@ -13,6 +13,7 @@ from consensus.ids import NO_NETWORK, NodeId, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts.state import load_health_state
 from node.backup.calls import BACKUPS
+from node.backup.restoring.record_import import RecordImportApi
 from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -152,6 +153,7 @@ class StandaloneDaemon:
         self._held_changed = trio.Event()
         register_local_calls(self.control, opened, self.annotations, wall_ms, self._on_record)
         DeletionApi(self._deletions).register(self.control)
+        RecordImportApi(self._deletions, self._open.resume).register(self.control)
         DesktopApi(opened.home).register(self.control)
         LinkApi(tor).register(self.control)
         progress = SessionProgress(opened.library, lambda _file: 0, lambda: REPLICAS)

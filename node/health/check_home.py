@@ -34,6 +34,7 @@ from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.sessions.trial_restore import is_restored
 from node.store import redofile
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind, is_readable
@@ -293,7 +294,7 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
     except CommandError as error:
         yield Finding("store.damaged", str(error), stops=True)
         return
-    wanted = key_test_advice(load_key_test(home.drill), used, wall_ms())
+    wanted = key_test_advice(load_key_test(home.drill), used, wall_ms(), is_restored=is_restored(home.backups))
     if wanted is not None:
         yield Finding("drill.due", wanted)
 

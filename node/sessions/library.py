@@ -49,6 +49,8 @@ class SessionLibrary:
     search: SearchDirectory
     records: RecordPaths
     jobs: Path
+    withholds_deletions: Callable[[], bool]
+    """Returns whether deletions must not reach the network, because this is a trial restore."""
 
     def storage(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""

@@ -1,10 +1,12 @@
 """Runs annotation and deletion calls in the daemon or, if no daemon is running, in this process."""
 
+import os
 import time
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
-from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.control.client import DaemonStartingError, NoDaemonError, ask, memory_file
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError
 from node.home.data_directory import Home
@@ -56,9 +58,20 @@ class NodeCaller:
         return self.secrets
 
     def ask(
-        self, call: DaemonCall[_Arguments, _Result], asked: _Arguments, register: _Register = lambda *_: None
+        self,
+        call: DaemonCall[_Arguments, _Result],
+        asked: _Arguments,
+        register: _Register = lambda *_: None,
+        *,
+        file: bytes | None = None,
     ) -> _Result:
-        """Return the result of a call. Raises CommandError."""
+        """Return the result of a call, which receives `file` as a file descriptor. Raises CommandError."""
+        with nullcontext() if file is None else memory_file(file) as fd:
+            return self._ask(call, asked, register, fd)
+
+    def _ask(
+        self, call: DaemonCall[_Arguments, _Result], asked: _Arguments, register: _Register, fd: int | None
+    ) -> _Result:
         from node.store import StoreBusyError
 
         home = self.home
@@ -66,7 +79,7 @@ class NodeCaller:
         until = time.monotonic() + PATIENCE_S
         while True:
             try:
-                return ask(home.path, call, asked)
+                return ask(home.path, call, asked, fd=fd)
             except DaemonStartingError:
                 if time.monotonic() > until:
                     raise
@@ -75,7 +88,7 @@ class NodeCaller:
             except NoDaemonError:
                 secrets = self.unlock()
             try:
-                return cast("_Result", _run_without_daemon(home, secrets, call.name, asked, register))
+                return cast("_Result", _run_without_daemon(home, secrets, call.name, asked, register, fd))
             except StoreBusyError as error:
                 if time.monotonic() > until:
                     raise UnavailableError(str(error)) from error
@@ -83,7 +96,7 @@ class NodeCaller:
 
 
 def _run_without_daemon(
-    home: Home, secrets: "Secrets", call: str, asked: Mapping[str, object], register: _Register
+    home: Home, secrets: "Secrets", call: str, asked: Mapping[str, object], register: _Register, fd: int | None
 ) -> dict[str, object]:
     import trio
 
@@ -105,7 +118,7 @@ def _run_without_daemon(
             deletions = SessionDeleter(opened.library, annotations, wall_ms)
             DeletionApi(deletions).register(control)
             register(opened, annotations, control)
-            result = await run_locally(control.calls[call], asked)
+            result = await run_locally(control.calls[call], asked, None if fd is None else os.dup(fd))
             if call == DELETE_SESSIONS.name:
                 await opened.remove_offloaded()
             elif call in (RELEASE.name, ANNOTATE.name) and needs_cleanup(opened.store):

@@ -16,6 +16,7 @@ from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
 from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.timestamps.files import TimestampFiles
+from node.sessions.trial_restore import may_erase_elsewhere
 from node.store import Store, redofile
 from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore
@@ -49,6 +50,7 @@ class OpenHome:
             self.home.search,
             self.home.records,
             self.home.jobs,
+            lambda: self.home.network.exists() and not may_erase_elsewhere(self.home.backups),
         )
 
     async def remove_offloaded(self) -> None:

@@ -148,7 +148,7 @@ REDO_LOG: Final = SessionPart("redo log", OnDelete.KEPT, InBackup.OMITTED, OnScr
 TABLE_PATHS: Final = ("store", "redo")
 """The entries that hold the tables. A backup copies their rows, not their files."""
 MACHINE_PATHS: Final = (
-    *("vault", "vault.tpm", "drill", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
+    *("vault", "vault.tpm", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
     *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since", "failures"),
     "replicas.location",
     "sync",
@@ -158,7 +158,7 @@ NODE_PATHS: Final = (
     *("version", "node-id", "config.toml", "config.toml.rejected", "torrc", "updates", "backup.keys", "moving"),
     *("network", "network.provisional", "network.next", "contacts", "contacts.invited", "eras", "leaving", "payrolls"),
     *("onion", "rpc.onion", "web.onion", "tor-commands", "portal"),
-    *("access", "machines", "agreements", "names", "policies", "web", "alerts", "history"),
+    *("access", "machines", "agreements", "names", "policies", "web", "alerts", "history", "drill"),
 )
 """Entries that are no part of a session, and that snapshots include."""
 NODE_TABLES: Final = (

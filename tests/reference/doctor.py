@@ -286,6 +286,18 @@ CODES: Final = {
             "Follow the advice of `lucid-node scrub`, then run it again.",
         ),
         (
+            "backup.trial",
+            WARN,
+            "The data directory was restored as a trial, and only reads the original's backups.",
+            "If the original is no longer in use, run `lucid-node backup replace-original`.",
+        ),
+        (
+            "backup.trial_undecided",
+            WARN,
+            "Nobody has said whether this restore replaces the original, so it erases nothing in backups.",
+            "If the original is no longer in use, run `lucid-node backup replace-original`.",
+        ),
+        (
             "backup.same_disk",
             WARN,
             "The backup is on the same physical disk as the data directory.",

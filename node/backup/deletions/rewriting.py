@@ -32,8 +32,8 @@ from node.wallet.vault import Secrets
 CACHED_BYTES: Final = 32 << 20
 _MOVED_ROWS: Final = tuple(record_key(table, ()) for table in (*parts.ANNOTATIONS.tables, DELETIONS))
 _EDITIONS: Final = record_key(CATALOG, ("edition",))
-_SESSION_FILE: Final = re.compile(rf"(?:{'|'.join(parts.SESSION_DIRECTORIES)})/(?:pending/)?([0-9a-f]{{64}})".encode())
-_SEALED_FILE: Final = re.compile(rb"((chunks|moved)/[0-9a-f]{2}/([0-9a-f]{64}))(?:\.sending)?")
+SESSION_FILE: Final = re.compile(rf"(?:{'|'.join(parts.SESSION_DIRECTORIES)})/(?:pending/)?([0-9a-f]{{64}})".encode())
+SEALED_FILE: Final = re.compile(rb"((chunks|moved)/[0-9a-f]{2}/([0-9a-f]{64}))(?:\.sending)?")
 _Rows = Iterator[tuple[bytes, bytes]]
 
 
@@ -120,7 +120,7 @@ class SnapshotRewriter:
         return survey
 
     def _survey_row(self, survey: SnapshotSurvey, table: str, key: Key, value: bytes) -> None:
-        session = unpack(Placement, value).session if table == PLACEMENTS else _session_of(table, key)
+        session = unpack(Placement, value).session if table == PLACEMENTS else session_of(table, key)
         if session is None or session not in self.tombstones:
             return
         if table == "sessions":
@@ -205,9 +205,9 @@ class SnapshotRewriter:
 
     def _filter_file(self, key: bytes, value: bytes) -> _Rows:
         path = key[len(FILE) :]
-        if (owned := _SESSION_FILE.match(path)) and bytes.fromhex(owned[1].decode()) in self.tombstones:
+        if (owned := SESSION_FILE.match(path)) and bytes.fromhex(owned[1].decode()) in self.tombstones:
             return
-        sealed = _SEALED_FILE.fullmatch(path)
+        sealed = SEALED_FILE.fullmatch(path)
         if sealed is None or not self._is_deleted_file(bytes.fromhex(sealed[3].decode())):
             yield key, value
         elif sealed[2] == b"moved":  # a restored node removes the offloaded object, if that is still to be done
@@ -215,7 +215,7 @@ class SnapshotRewriter:
 
     def _filter_record(self, encoded: bytes, value: bytes, unfinished: frozenset[SessionId]) -> _Rows:
         table, key = split_record_key(encoded)
-        session = _session_of(table, key)
+        session = session_of(table, key)
         if table in ("files", PLACEMENTS) and self._is_deleted_file(key[0]):
             if table == PLACEMENTS:  # and it withdraws the replicas
                 yield record_key(LEAVING, key), b""
@@ -256,14 +256,14 @@ class SnapshotRewriter:
         stored = (
             (key[len(RECORD) :], value)
             for key, value in (context | dict(rows)).items()
-            if not key.startswith(_EDITIONS) or _session_of(*split_record_key(key)) not in self.tombstones
+            if not key.startswith(_EDITIONS) or session_of(*split_record_key(key)) not in self.tombstones
         )
         deletions = {session: tombstone.deletion for session, tombstone in self.tombstones.items()}
         erased = ((RECORD + key, value) for key, value in erase_rows(self._secrets.masters, deletions, stored).items())
         return {key: value for key, value in erased if key.startswith(_MOVED_ROWS)}
 
 
-def _session_of(table: str, key: Key) -> SessionId | None:
+def session_of(table: str, key: Key) -> SessionId | None:
     """Return the part of a row's key that is a session ID if the row belongs to one session."""
     if table == summaries.TABLE or (table == CATALOG and key[:1] == ("edition",)):
         key = key[1:]

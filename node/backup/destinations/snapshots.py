@@ -8,6 +8,7 @@ from typing import Final
 
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.inventory import Coverage
+from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.destinations.workers import in_order
 from node.console import format_count, format_time
@@ -111,6 +112,7 @@ class RestoreChoice:
 def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     """Choose the newest snapshot that holds every session at the destination, or else the newest.
 
+    A trial restore's snapshot is chosen only if it adds sessions, and the original has not backed up since.
     Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
     """
     store = catalog.store
@@ -119,13 +121,18 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
         raise no_snapshot(catalog)
     choice = RestoreChoice(snapshots[0])
     if len(catalog.names()) > 1:
-        coverage, others = _uncovered(catalog, snapshots[0])
-        if others:
+        first = next((snapshot for snapshot in snapshots if not _is_trial(store, snapshot)), snapshots[0])
+        if first != snapshots[0]:
+            choice = RestoreChoice(first, warnings=[f"skipping {snapshots[0].title}, which a trial restore wrote"])
+        coverage, others = _uncovered(catalog, first)
+        if others and not _is_outdated_trial(store, others[0][0], first):
             with suppress(ObjectChangedError):
                 fuller = others[0][0]
                 its_coverage, beyond = _uncovered(catalog, fuller)
                 if not beyond:
                     warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
+                    if _is_trial(store, fuller):
+                        warning = f"restoring {fuller.title}, which a trial restore wrote, because it has more sessions"
                     choice = RestoreChoice(fuller, warnings=[warning])
                     coverage = its_coverage
                     others = []
@@ -141,6 +148,16 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
             "or with keys that were exported after the last `keys rotate`"
         )
     return choice
+
+
+def _is_trial(store: ObjectStore, snapshot: StoredSnapshot) -> bool:
+    return read_origin(store, snapshot.series, snapshot.copy).is_trial
+
+
+def _is_outdated_trial(store: ObjectStore, snapshot: StoredSnapshot, other: StoredSnapshot) -> bool:
+    """Return whether a trial wrote `snapshot`, and its original wrote `other` later."""
+    is_older = snapshot_id(snapshot.name) < snapshot_id(other.name)
+    return is_older and _is_trial(store, snapshot) and not _is_trial(store, other)
 
 
 def no_snapshot(catalog: SnapshotCatalog) -> UnavailableError:

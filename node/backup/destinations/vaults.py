@@ -37,6 +37,17 @@ class OpenedSeries:
     """The vault file that is in the directory already, all of whose keys are among `secrets`."""
 
 
+class SeveralBackupsError(UsageError):
+    """A passphrase opens the backups of several nodes."""
+
+    def __init__(self, title: str, nodes: list[OpenedSeries]) -> None:
+        names = ", ".join(sorted(opened.series.name[:8] for opened in nodes))
+        super().__init__(
+            f"this passphrase opens the backups of several nodes at {title}: choose one of {names} with --node"
+        )
+        self.keys = [opened.secrets for opened in nodes]
+
+
 def vault_names(store: ObjectStore, prefix: str = "") -> list[str]:
     """List the vaults of the series whose names start with `prefix`."""
     return sorted(name for name in store.names("keys/") if _NAME.fullmatch(name) and name.startswith(f"keys/{prefix}"))
@@ -80,11 +91,8 @@ def open_series(
         return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
     series = list({opened.secrets: opened for opened in _open_all(store, option, wanted)}.values())
     newest = [opened for opened in series if not any(_supersedes(other.secrets, opened.secrets) for other in series)]
-    if len({opened.series.name for opened in newest}) > 1:
-        names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
-        raise UsageError(
-            f"this passphrase opens the backups of several nodes at {store.title}: choose one of {names} with --node"
-        )
+    if len(nodes := {opened.series.name: opened for opened in newest}) > 1:
+        raise SeveralBackupsError(store.title, [*nodes.values()])
     return max(newest, key=lambda opened: len(opened.secrets.former))
 
 

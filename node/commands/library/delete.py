@@ -28,6 +28,7 @@ from node.sessions.calls import (
 from node.sessions.deletions.remains import ENCRYPTED_COPY, Remainder, find_remains
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
+from node.sessions.trial_restore import is_trial
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -42,7 +43,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     named, skipped = (args.session, []) if args.session else _select(args, caller, console)
     plans = caller.ask(DELETION_PLAN, DeletionPlanArguments(sessions=named))["sessions"]
     new = {plan["session"]: plan for plan in plans if plan["deletion"] is None}
-    for line in _format_plans(plans if args.session or not new else [*new.values()], has_network=home.network.exists()):
+    for line in _format_plans(plans if args.session or not new else [*new.values()], home):
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
@@ -132,7 +133,7 @@ def _print_result(
     )
 
 
-def _format_plans(plans: list[PlannedDeletion], *, has_network: bool) -> Iterator[str]:
+def _format_plans(plans: list[PlannedDeletion], home: Home) -> Iterator[str]:
     for plan in plans:
         label = f"  {plan['label']}" if plan["label"] else ""
         what = f"{format_count(plan['chunks'], 'chunk')}, {size(plan['size'])}"
@@ -140,7 +141,9 @@ def _format_plans(plans: list[PlannedDeletion], *, has_network: bool) -> Iterato
             what = f"was deleted at {format_time(plan['deletion']['at'])}"
         yield f"  {plan['session'][:12]}  {format_time(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
-        where = "here, in backups and on storage nodes" if has_network else "here and in backups"
+        where = "here, in backups and on storage nodes" if home.network.exists() else "here and in backups"
+        if is_trial(home.backups):
+            where = "but only in this trial restore"
         yield f"The recording, audit trail, label, notes and bookmarks will be deleted permanently, {where}."
 
 

@@ -13,9 +13,10 @@ from consensus.ids import Millis
 from node.backup.create import back_up_and_record
 from node.backup.destinations.cache import read_access
 from node.backup.destinations.connection import destination_warnings, open_destination, refuse_new_directory_inside
+from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
-from node.backup.destinations.vaults import OpenedSeries, open_series, vault_names
+from node.backup.destinations.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.backup.erasure import erasing_afterwards
 from node.backup.forget import forget, unlock_destination
 from node.backup.known_destinations import remember_destination
@@ -23,14 +24,17 @@ from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
+from node.backup.restoring.overview import BackupOverview, check_readable, describe_backups, format_backup
 from node.commands import date_options
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
+from node.commands.storage import after_restore
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import ObjectStore
+from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 from pipeline.clock import wall_ms
@@ -137,20 +141,39 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
     from node.backup.deletions.restoring import restored_counts
 
     del home
-    opened = _open_backup(args, store)
+    try:
+        opened = _open_backup(args, store)
+    except SeveralBackupsError as several:
+        console.say(f"{store.title} has the backups of several nodes. Add --node to list the snapshots of one:")
+        backups = _print_backups(store, several.keys, console)
+        console.result({"place": store.title, "of": None, "copies": [], "damaged": [], "backups": backups})
+        return DONE
     catalog = read_catalog(store, opened.secrets, console.warn)
     counts = restored_counts(catalog, opened.secrets)
     listed = []
     for name, snapshot in catalog.readable.items():
         copy, deleted = counts[name]
         is_former = snapshot.series != opened.series
+        origin = read_origin(store, snapshot.series, snapshot.copy)
+        writer = (
+            f", from {'a trial restore on ' if origin.is_trial else ''}{origin.computer}" if origin.computer else ""
+        )
         console.say(
             f"{format_time(copy.at)}  {snapshot_id(name)}  {_count_sessions(copy.sessions, deleted)}, "
             f"{format_count(copy.chunks, 'chunk')} "
-            f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}"
+            f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}{writer}"
         )
         result = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
-        listed.append({"id": snapshot_id(name), **result, "deleted": deleted, "former_key": is_former})
+        listed.append(
+            {
+                "id": snapshot_id(name),
+                **result,
+                "deleted": deleted,
+                "former_key": is_former,
+                "computer": origin.computer,
+                "trial": origin.is_trial,
+            }
+        )
     if not listed:
         console.say(f"{no_snapshot(catalog)}.")
     damaged = [snapshot_id(name) for name in catalog.damaged]
@@ -174,6 +197,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         append_only=_settings(args, home).backup_append_only,
     )
     config = _settings(args, home)
+    check_readable(store)
     if os.path.exists(target.vault):
         check_target(target)
         option = args.vault_passphrase_file or args.passphrase_file
@@ -182,7 +206,13 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         )
         opened = open_with_own_keys(target, phrase, store, partial(_open_backup, args, store, None), console.warn)
     else:
-        opened = _open_backup(args, store)
+        try:
+            opened = _open_backup(args, store)
+        except SeveralBackupsError as several:
+            _print_backups(store, several.keys, console)
+            raise
+        check_target(target)
+    request = replace(request, replaces_original=after_restore.ask_replaces_original(args, console))
     choice, came = restore_home(target, opened, store, request, console.warn, _progress(console, "fetched"))
     console.logged_outcome = "failed"
     if "append_only" not in args and read_access(target.backups, store.title).get("backup_append_only"):
@@ -200,14 +230,60 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
     if target.network.exists():
         console.say("If this node is a voter, it waits before it votes again: start it, and see `lucid-node status`.")
+    after_restore.mention_trial(target, console)
     remedy = "choose an earlier snapshot from `lucid-node backup list` with --snapshot, and copy the file from there"
     damaged = (f"{file} was damaged when it was backed up: {remedy}" for file in find_restorable_damage(target.path))
     came = replace(came, faults=(*came.faults, *damaged))
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
     came = replace(came, faults=(*choice.faults, *came.faults))
-    console.result({"home": str(target.path), "at": at, "snapshot": snapshot_id(name), **asdict(came)})
+    console.result(
+        {
+            "home": str(target.path),
+            "at": at,
+            "snapshot": snapshot_id(name),
+            "trial": is_trial(target.backups),
+            **asdict(came),
+        }
+    )
     return NO if came.faults else DONE
+
+
+@_with_destination
+def add_missing_sessions(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+    """Add a backup's sessions to this data directory. Exit with 1 if something could not be added."""
+    from node.backup.restoring.add_sessions import add_sessions
+
+    home.check()
+    check_readable(store)
+    secrets = unlock(home, args.passphrase_file)
+    config = _settings(args, home)
+    if "append_only" not in args and read_access(home.backups, store.title).get("backup_append_only"):
+        config = replace(config, backup_append_only=True)
+    with erasing_afterwards(home, secrets, console.warn):
+        result = add_sessions(
+            home, secrets, store, _progress(console, "fetched"), append_only=config.backup_append_only
+        )
+        remember_destination(home.backups, store.title, config)
+    console.log_sessions(result.added)
+    console.logged_outcome = "failed" if result.faults else None
+    console.say(
+        f"Added {format_count(len(result.added), 'session')} and {format_count(result.chunks, 'chunk')} "
+        f"from {store.title}."
+    )
+    for session in result.deleted:
+        console.say(f"The backup records that session {session[:12]} was deleted, so it is now deleted here too.")
+    for warning in (*result.warnings, *(f"incomplete: {fault}" for fault in result.faults)):
+        console.warn(warning)
+    console.result({"place": store.title, **asdict(result)})
+    return NO if result.faults else DONE
+
+
+def _print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -> list[BackupOverview]:
+    backups = describe_backups(store, nodes)
+    for overview in backups:
+        console.say(f"  {format_backup(overview)}")
+    return backups
 
 
 @_with_destination
@@ -303,6 +379,7 @@ def _open_backup(
     """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
     from node.sessions.keys.key_export import read_export
 
+    check_readable(store)
     exported = None if args.keys is None else (args.keys, read_export(args.keys))
     if held is None:
         wanted = args.of or wanted
@@ -429,6 +506,10 @@ def define_backup(parser: CommandParser) -> None:
     )
     parser.add_command("list", "list the snapshots", _define_list)
     parser.add_command("restore", "restore a snapshot to a new data directory", _define_restore)
+    parser.add_command("add-sessions", "add a backup's sessions to this data directory", _define_add_sessions)
+    parser.add_command(
+        "replace-original", "let a restored data directory erase in backups", after_restore.define_replace_original
+    )
     parser.add_command(
         "check", "test-restore the newest snapshot and compare it with this node", _define_check, aliases=["drill"]
     )
@@ -477,6 +558,19 @@ def _define_restore(parser: CommandParser) -> None:
         help="also restore the recordings that were at store.chunks_to, if that location is lost too",
     )
     date_options.add_time_zone(parser)
+    after_restore.add_trial_options(parser)
+
+
+def _define_add_sessions(parser: CommandParser) -> None:
+    parser.describe(
+        logged(add_missing_sessions),
+        "Adds the sessions that this data directory lacks, for example from a newer disk than the one you restored, "
+        "and merges labels, notes and legal holds. A session that was deleted on either side is deleted here. "
+        "Exits with 1 if something could not be added.",
+        examples=["lucid-node backup add-sessions --from /media/disk/lucid"],
+    )
+    _add_destination(parser, "--from")
+    parser.set_defaults(destination_option="--from")
 
 
 def _define_check(parser: CommandParser) -> None:

@@ -19,6 +19,7 @@ from node.sessions.storage import store_location
 from node.sessions.storage.replica_disk import claim_replica_directory
 from node.sessions.storage.tier_marker import TierRegistration
 from node.sessions.storage.tiers import chunks_of, offload_settings
+from node.sessions.trial_restore import refuse_in_trial
 from node.wallet.passphrases import public_node_id, unlock
 
 _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
@@ -31,6 +32,7 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             f"this node keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
         )
+    refuse_in_trial(home.backups)
     identity_seed = unlock(home, args.passphrase_file).identity_seed
     registration = TierRegistration(offload_settings(home), identity_seed, chunks_of(home))
     replaced = registration.claim(accept_empty=args.empty)

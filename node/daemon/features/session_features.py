@@ -1,5 +1,6 @@
 """The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
 
+from node.backup.restoring.record_import import RecordImportApi
 from node.daemon.context import DaemonContext
 from node.daemon.features.local_features import register_local_calls
 from node.runtime.supervisor import SupervisedTasks
@@ -80,6 +81,7 @@ class DeletionFeature:
         retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
         self._worker = DeletionWorker(context.host, deletions, context.replication, retention, context.log)
         DeletionApi(deletions, self._worker.wake).register(context.control)
+        RecordImportApi(deletions, context.storage.restoration.on_restored).register(context.control)
         context.storage.review.on_retired = self._worker.wake
 
     async def start(self, tasks: SupervisedTasks) -> None:

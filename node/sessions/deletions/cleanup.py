@@ -12,7 +12,7 @@ from consensus.ids import Digest, SessionId
 from node.home.layout import JOB_RECORD, remove_tree
 from node.sessions.deletions.queries import DELETING, DELETIONS, cleaned_count
 from node.sessions.index.annotations import Annotations
-from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT, WITHHELD
 from node.sessions.index.entry_view import VIEW
 from node.sessions.library import SessionLibrary
 from node.sessions.parts import SESSION_DIRECTORIES
@@ -63,11 +63,14 @@ class DeletionCleanup:
         await self._annotations.prepare()
         finished = max(0, store.count(DELETIONS) - store.count(DELETING))
         is_first = store.peek(CATALOG, ERASED_COUNT) is None and self._annotations.has_deletions()
-        if is_first or cleaned_count(store) != finished:
+        is_released = has_released_deletions(self._library)
+        if is_first or is_released or cleaned_count(store) != finished:
             sessions = [_session(key) async for key, _ in store.scan(DELETIONS) if not self._is_held(key)]
             for at in range(0, len(sessions), BATCH):
                 await self._remove_descriptions(sessions[at : at + BATCH])
             await store.commit([_count_row(finished), Put(CATALOG, ERASE_BODIES, b"")])
+        if is_released:
+            await store.commit([Delete(CATALOG, WITHHELD)])
 
     async def _remove_batch(self, archives: Mapping[SessionId, bytes]) -> None:
         files = list[Digest]()
@@ -88,7 +91,10 @@ class DeletionCleanup:
             if self._store.peek(VIEW, ("deleted", session)) is None
             and (signed := self._store.peek(DELETIONS, (session,))) is not None
         ]
-        await self._annotations.edit(*changes)
+        if changes and self._library.withholds_deletions():
+            await self._store.commit([Put(CATALOG, WITHHELD, b"")])
+        else:
+            await self._annotations.edit(*changes)
 
     def _remove_chunks(self, files: Sequence[Digest]) -> None:
         chunks = self._library.chunks
@@ -114,6 +120,11 @@ class DeletionCleanup:
                 fields = json.loads((job / JOB_RECORD).read_bytes())
                 if isinstance(fields, dict) and str(fields.get("session")) in names:
                     remove_tree(job)
+
+
+def has_released_deletions(library: SessionLibrary) -> bool:
+    """Return whether deletions from a trial that has ended are still to be entered in the index."""
+    return library.store.peek(CATALOG, WITHHELD) is not None and not library.withholds_deletions()
 
 
 def _count_row(count: int) -> Put:

@@ -7,14 +7,16 @@ from typing import Final, NamedTuple
 from consensus.ids import SessionId
 from node.sessions import parts
 from node.sessions.backup_receipts import load_receipts, possible_copies
-from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES
+from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load
+from node.sessions.trial_restore import REPLACE_COMMAND, UNTIL_REPLACED, is_restored, is_trial
 from node.store.integrity import COMPACTION_REQUEST, DATA
 
 PERMANENTLY: Final = "permanently"
 ENCRYPTED_COPY: Final = "encrypted copy"
+_KEPT_BY_TRIAL: Final = ("backup", "offloaded", "replicas")
 _OLD_TEXT: Final = "encrypted labels and notes"
 
 
@@ -40,12 +42,16 @@ def find_remains(
     for attempt in attempts:
         backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
-    if (backup_state / "written-restored").exists():
+    if is_restored(backup_state):
         where = "any backup destination that the restored snapshot did not list"
         remains.append(Remainder("unknown_backups", ENCRYPTED_COPY, where, "until you back up there again"))
     if has_network:
         until = "until each is online and learns of the deletion"
         remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))
+    if is_trial(backup_state):
+        until = f"until {UNTIL_REPLACED} (this is a trial restore)"
+        remains = [one._replace(until=until) if one.kind in _KEPT_BY_TRIAL else one for one in remains]
+        remains.append(Remainder("trial", "the session", "the original data directory", "until you delete it there"))
     return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
 
 
@@ -71,11 +77,14 @@ def _in_data_directory(local: LocalSessions, sessions: Collection[SessionId]) ->
     store = local.records.store
     offloaded = set(local.open_chunks().awaiting_removal())
     with open_for_reading(local.records) as reader:
+        is_withheld = reader.get(CATALOG, WITHHELD) is not None
         is_pending = any(reader.get(CATALOG, step) is not None for step in (ERASE_BODIES, ERASE_FILES))
         records = filter(None, (load(reader, session) for session in (sessions if offloaded else ())))
         is_offloaded = any(chunk.file in offloaded for kept in records for chunk in kept.chunks)
     if is_offloaded:
         yield Remainder("offloaded", ENCRYPTED_COPY, "store.chunks_to", "until the running node can remove it there")
+    if is_withheld:
+        yield Remainder("withheld", _OLD_TEXT, str(store), f"until the node runs after {REPLACE_COMMAND}")
     if is_pending:
         yield Remainder("pending", _OLD_TEXT, str(store), "until the node has run for a minute with free disk space")
     if (store / COMPACTION_REQUEST).exists():

@@ -11,6 +11,7 @@ import trio
 from consensus.ids import Digest
 from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
+from node.sessions.deletions.cleanup import has_released_deletions
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING, needs_cleanup
 from node.sessions.deletions.retention import Retention
@@ -64,10 +65,15 @@ class DeletionWorker:
     async def release(self) -> int:
         """Ask storage nodes to drop the replicas of deleted files, and return the number of files."""
         store = self._deletions.library.store
+        if has_released_deletions(self._deletions.library):
+            await self._deletions.finish()
+        is_withheld = self._deletions.library.withholds_deletions()
         count = 0
         async for key, _ in store.scan(LEAVING):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
             self._replication.forget(file)
+            if is_withheld:
+                continue
             await self._host.request(WithdrawChunk(file))
             await store.commit([Delete(LEAVING, key)])
             count += 1

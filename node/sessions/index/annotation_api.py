@@ -210,11 +210,11 @@ def _started(opening: bytes) -> Millis | None:
 
 
 async def run_locally(
-    call: Callable[[Request], Awaitable[Mapping[str, object]]], args: Mapping[str, object]
+    call: Callable[[Request], Awaitable[Mapping[str, object]]], args: Mapping[str, object], fd: int | None = None
 ) -> dict[str, object]:
     """Run a handler in this process, without a daemon, and return its result."""
 
     async def ignore_progress(_update: Mapping[str, object]) -> None:
         pass
 
-    return dict(await call(Request(args, None, ignore_progress)))
+    return dict(await call(Request(args, fd, ignore_progress)))

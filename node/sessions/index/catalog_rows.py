@@ -26,6 +26,8 @@ CATALOG: Final = "catalog"
 OWED: Final = "owed"
 ERASE_BODIES: Final[Key] = ("erasure", "bodies")
 """Present while stored bodies may have annotations of a deleted session."""
+WITHHELD: Final[Key] = ("erasure", "withheld")
+"""Present while a trial restore keeps deletions out of the index, from which other devices would apply them."""
 ERASE_FILES: Final[Key] = ("erasure", "files")
 """Present while the redo log has such bodies."""
 ERASE_LOG: Final[Key] = ("erasure", "log")

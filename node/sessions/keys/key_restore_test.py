@@ -132,7 +132,9 @@ def load_key_test(file: Path) -> Drill | None:
     return KEY_TEST.read(file)
 
 
-def key_test_advice(drill: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
+def key_test_advice(
+    drill: Drill | None, generations: Iterable[int], now: Millis, *, is_restored: bool = False
+) -> str | None:
     """Return advice if a new key restore test is needed, or else None.
 
     `generations` lists the master key generations under which sessions were recorded.
@@ -141,6 +143,8 @@ def key_test_advice(drill: Drill | None, generations: Iterable[int], now: Millis
     again = "run `lucid-node keys export --out FILE`, then `lucid-node keys check --from FILE`"
     if used is None and not (drill and drill.faults):
         return None
+    if drill is None and is_restored:  # snapshots of releases up to 0.4.0 leave the result out
+        return f"the restored backup does not say whether a key export was tested: {again}"
     if drill is None:
         return f"no key export has been tested, and recordings cannot be restored without a copy of the keys: {again}"
     if drill.faults:

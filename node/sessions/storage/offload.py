@@ -183,6 +183,8 @@ class ChunkOffloader:
         if not self._is_registered and any(self._chunks.offloaded_digests()):
             _ = self._round.marker
         self._is_registered = True
+        if not self._settings.may_erase():
+            return
         marker = self._settings.marker_file
         occasion = time.monotonic() // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
         if is_due := occasion != self._removals_tried_for:

@@ -6,6 +6,7 @@ from functools import cache, partial
 from node.home.data_directory import Home
 from node.sessions.storage.offload_destination import OffloadDestination, OffloadSettings
 from node.sessions.storage.tier_marker import identify
+from node.sessions.trial_restore import may_erase_elsewhere
 from node.store.chunks.tiers import OffloadStore, TieredChunks
 
 
@@ -34,4 +35,5 @@ def offload_settings(home: Home) -> OffloadSettings:
         instance_file=home.tier_instance,
         marker_file=home.tier_marker,
         position_file=home.tier_position,
+        may_erase=partial(may_erase_elsewhere, home.backups),
     )

@@ -61,7 +61,8 @@ class Machine:
     def restore(self, name: str, *words: str | Path) -> tuple[Outcome, "Machine"]:
         """Restore into a sibling directory, with this machine's keys unless `words` specify others."""
         target = self.at(name)
-        return self.backup("restore", target.path, "--keys", self.home.vault, *words), target
+        answer = () if "--trial" in words else ("--replace-original",)
+        return self.backup("restore", target.path, "--keys", self.home.vault, *answer, *words), target
 
     def plays(self, session: str) -> bool:
         out = self.path.with_name(f"{self.path.name}-{session}")

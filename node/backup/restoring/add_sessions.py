@@ -1,0 +1,219 @@
+"""Adding the sessions of a backup to an existing library, whether or not its node is running.
+
+    fetch the recordings and small files → merge the session index → commit each session's records
+
+A session thus appears complete and with its legal holds, or not at all. Another run finishes an interrupted one.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, SessionId
+from node.backup.calls import IMPORT_RECORDS
+from node.backup.contents import pack_rows, path_from_key
+from node.backup.deletions.restoring import read_for_restore
+from node.backup.destinations.destination import DestinationKey, recognize, register
+from node.backup.destinations.inventory import Coverage, SessionInventory, manifest_digest
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.origin import read_origin
+from node.backup.destinations.repository import ObjectChangedError
+from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, read_catalog, snapshot_id
+from node.backup.destinations.workers import ProgressCallback, as_finished
+from node.backup.local_lock import erasure_lock
+from node.backup.paths import BackupPaths
+from node.backup.receipts import write_receipt
+from node.backup.restore import ChunkLocator, create_parents
+from node.backup.restoring.record_import import RecordImportApi
+from node.backup.restoring.session_rows import MissingRows
+from node.console import format_count
+from node.control.declaration import NoFields
+from node.exits import UnavailableError, explain_os_errors
+from node.home.data_directory import Home
+from node.objectstore.backends import ObjectStore
+from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.backup_receipts import BackupReceipt, load_receipt
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.index.entry_view import INDEX
+from node.sessions.local_fallback import NodeCaller
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import sessions_in
+from node.sessions.storage.tiers import chunks_of
+from node.store.reading import has_store
+from node.wallet.vault import Secrets
+from pipeline import durable
+from pipeline.clock import wall_ms
+from pipeline.stores import NoSpaceError
+
+
+@dataclass(slots=True)
+class AddedSessions:
+    """The result of `add_sessions`."""
+
+    added: list[str] = field(default_factory=list)
+    deleted: list[str] = field(default_factory=list)
+    """The sessions of the library that the backup knows to be deleted, and that are now deleted here too."""
+    chunks: int = 0
+    """The number of chunks that were fetched, also for sessions that the library had without them."""
+    faults: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def add_sessions(
+    home: Home, secrets: Secrets, store: ObjectStore, progress: ProgressCallback, *, append_only: bool = False
+) -> AddedSessions:
+    """Add every session at a destination that a data directory lacks. Raises CommandError."""
+    locks = DestinationLocks(store, DestinationKey.of(secrets), None, append_only=append_only)
+    try:
+        with explain_os_errors(f"{home.path} cannot be written"), erasure_lock(BackupPaths.of(home)), locks.reading():
+            return _Addition(home, secrets, store, progress, append_only=append_only).run()
+    except NoSpaceError as error:
+        raise UnavailableError(str(error)) from error
+    except MalformedError as error:
+        raise UnavailableError(
+            f"this backup was written by a newer lucid-node ({error}): update this program"
+        ) from error
+
+
+class _Addition:
+    """One run, under the local backup lock and the destination's read lock."""
+
+    def __init__(
+        self, home: Home, secrets: Secrets, store: ObjectStore, progress: ProgressCallback, *, append_only: bool
+    ) -> None:
+        self._home = home
+        self._secrets = secrets
+        self._store = store
+        self._progress = progress
+        self._append_only = append_only
+        self._chunks = chunks_of(home)
+        self._locator = ChunkLocator(store, secrets)
+        self._result = AddedSessions()
+
+    def run(self) -> AddedSessions:
+        result = self._result
+        catalog = read_catalog(self._store, self._secrets, result.faults.append)
+        if not catalog.readable:
+            raise no_snapshot(catalog)
+        if self._store.names(catalog.series[0].rotated):
+            result.faults.append(
+                "the backups continue under a newer master key: add it first with `lucid-node keys import FILE`"
+            )
+        for snapshot in self._needed(catalog):
+            try:
+                self._add_snapshot(snapshot)
+            except ObjectChangedError as error:
+                result.faults.append(f"{snapshot.title} cannot be read: {error}")
+        return result
+
+    def _library(self) -> tuple[SessionInventory, set[SessionId]]:
+        """Return the sessions that the library has now, and the deleted ones among them."""
+        inventory = SessionInventory()
+        if not has_store(self._home.store) and not self._home.redo.exists():
+            return inventory, set()
+        with open_for_reading(self._home.records) as reader:
+            for session in sessions_in(reader, "sessions"):
+                manifest = reader.get("manifests", (session,))
+                inventory.sessions[session] = b"" if manifest is None else manifest_digest(manifest)
+            return inventory, sessions_in(reader, DELETIONS)
+
+    def _needed(self, catalog: SnapshotCatalog) -> Iterator[StoredSnapshot]:
+        """Yield the newest snapshot and, once that is added, each older one with further sessions."""
+        newest, *older = reversed(catalog.readable.values())
+        yield newest
+        coverage = Coverage(self._store, self._library()[0], newest.series, replace(newest.copy, pieces=()), 0)
+        for snapshot in older:
+            if coverage.compare(snapshot.series, snapshot.copy).extra:
+                yield snapshot
+
+    def _add_snapshot(self, snapshot: StoredSnapshot) -> None:
+        result = self._result
+        library, deleted = self._library()
+        source = read_for_restore(self._store, self._secrets, snapshot.name)
+        rows = MissingRows(source.rows, library.sessions, self._home.network)
+        remedy = f"`lucid-node backup restore DIR --trial --snapshot {snapshot_id(snapshot.name)}` restores it apart"
+        is_deleting = not (rows.deleted - deleted).isdisjoint(library.sessions)
+        if is_deleting and read_origin(self._store, snapshot.series, snapshot.copy).is_trial:
+            result.faults.append(f"{snapshot.title} is from a trial restore that deleted sessions you have: {remedy}")
+            return
+        deleted |= rows.deleted
+        differing = {
+            session
+            for session in rows.inventory.closed() - deleted
+            if library.sessions.get(session) not in (None, rows.inventory.sessions[session])
+        }
+        result.faults += (f"session {one.hex()[:12]} ends differently in the backup: {remedy}" for one in differing)
+        result.warnings += source.warnings
+        if rows.is_other_network and rows.sessions:
+            result.warnings.append(
+                f"the anchors in {snapshot.title} are from another network and are left out: {remedy}"
+            )
+        self._remember(snapshot, rows, source.earlier)
+        self._fetch_recordings(rows, skipped=deleted | differing)
+        self._write_files(rows)
+        self._import(rows)
+
+    def _remember(self, snapshot: StoredSnapshot, rows: MissingRows, earlier: list[str]) -> None:
+        """Record that the destination has these sessions, so that `delete` names it and reaches it."""
+        paths = BackupPaths.of(self._home)
+        known = recognize(paths, self._secrets, self._store)
+        register(paths.state, self._secrets, self._store, known)
+        known.inherit(sorted(known.lineage().union(earlier) - known.written_snapshots()))
+        receipt = load_receipt(paths.state, known.key) or BackupReceipt(
+            known.key, snapshot.copy.at, append_only=self._append_only, with_recordings=rows.with_recordings
+        )
+        present = receipt.present | (set(map(SessionId, rows.inventory.sessions)) - rows.deleted)
+        write_receipt(paths, self._store, replace(receipt, present=present))
+
+    def _fetch_recordings(self, rows: MissingRows, *, skipped: set[SessionId]) -> None:
+        wanted = [
+            file for file, session in rows.chunks.items() if session not in skipped and not self._chunks.has(file)
+        ]
+        total = sum(self._locator.size(file) or 0 for file in wanted)
+        done = 0
+        incomplete = set[SessionId]()
+        for file, is_fetched in as_finished(self._fetch, wanted):
+            self._progress(done := done + (self._locator.size(file) or 0), total)
+            self._result.chunks += is_fetched
+            if not is_fetched:
+                incomplete.add(rows.chunks[file])
+        if incomplete:
+            (self._result.faults if rows.with_recordings else self._result.warnings).append(
+                f"recordings of {format_count(len(incomplete), 'session')} are missing or damaged at "
+                f"{self._store.title}: `lucid-node scrub` names them, and looks for other copies"
+            )
+
+    def _fetch(self, file: Digest) -> tuple[Digest, bool]:
+        for series, _ in self._locator.locate(file):
+            with suppress(ObjectNotFoundError, ObjectChangedError):
+                self._chunks.put(file, series.get(self._store, series.chunk(file)))
+                return file, True
+        return file, False
+
+    def _write_files(self, rows: MissingRows) -> None:
+        home = self._home
+        offloads = bool(home.config().store_chunks_to)
+        for session in rows.sessions.values():
+            for key, value in session.files.items():
+                path = path_from_key(home.path, key)
+                if offloads or not path.is_relative_to(home.moved):
+                    create_parents(home.path, path)
+                    durable.replace(path, value)
+
+    def _import(self, rows: MissingRows) -> None:
+        groups = [(INDEX.encode(), rows.index), *((session, kept.records) for session, kept in rows.sessions.items())]
+        caller = NodeCaller(self._home, None)
+        caller.secrets = self._secrets
+        imported = caller.ask(
+            IMPORT_RECORDS,
+            NoFields(),
+            lambda opened, index, control: RecordImportApi(SessionDeleter(opened.library, index, wall_ms)).register(
+                control
+            ),
+            file=pack_rows((name, pack_rows(group.items())) for name, group in groups),
+        )
+        added, deleted = set(imported["added"]), set(imported["deleted"])
+        self._result.added += sorted(added - deleted - {session.hex() for session in rows.deleted})
+        self._result.deleted += sorted(deleted - added)

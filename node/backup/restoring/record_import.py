@@ -1,0 +1,61 @@
+"""The part of adding sessions (add_sessions.py) that runs in the process that owns the store."""
+
+import os
+from collections.abc import Callable
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import SessionId
+from node.backup import calls
+from node.backup.contents import rows_in, split_record_key
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.exits import UsageError
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.index.entry_view import INDEX
+from node.store import ABSENT, CommitConflictError, Put
+
+
+class RecordImportApi:
+    """The handler of `import_records`. `on_added` is called for each new session."""
+
+    def __init__(
+        self, deletions: SessionDeleter, on_added: Callable[[SessionId], None] = lambda _session: None
+    ) -> None:
+        self._deletions = deletions
+        self._on_added = on_added
+
+    def register(self, control: ControlServer) -> None:
+        control.register(calls.IMPORT_RECORDS, self._import)
+
+    async def _import(self, request: Request[NoFields]) -> calls.ImportRecordsResult:
+        """Store groups of rows. The file's keys are session IDs, or the name of the session index."""
+        with os.fdopen(request.take_fd(), "rb") as file:
+            data = await trio.to_thread.run_sync(file.read)
+        annotations = self._deletions.annotations
+        added = []
+        try:
+            for name, rows in rows_in(data):
+                if name == INDEX.encode():
+                    await annotations.merge([body for _, body in rows_in(rows)], with_parts=True)
+                elif await self._add(SessionId(name), rows):
+                    added.append(name.hex())
+        except MalformedError as error:
+            raise UsageError(f"the file does not hold the records of a backup: {error}") from error
+        await annotations.hold()
+        deleted = await self._deletions.apply_remote_deletions()
+        await self._deletions.finish()  # the backup may have the annotations of sessions that were deleted here
+        return {"added": added, "deleted": [session.hex() for session in deleted]}
+
+    async def _add(self, session: SessionId, rows: bytes) -> bool:
+        store = self._deletions.library.store
+        if store.peek("sessions", (session,)) is not None:
+            return False
+        changes = [Put(*split_record_key(key), value, ABSENT) for key, value in rows_in(rows)]
+        try:
+            await store.commit([row for row in changes if store.peek(row.table, row.key) is None])
+        except CommitConflictError:  # the network has restored it meanwhile
+            return False
+        self._on_added(session)
+        return True

@@ -1,0 +1,59 @@
+"""What a trial restore (node/sessions/trial_restore) may add to a destination, and the end of a trial."""
+
+from pathlib import Path
+
+from consensus.ids import SessionId
+from node.backup.deletions.eraser import DestinationEraser
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.snapshots import snapshot_id
+from node.exits import UnavailableError, explain_os_errors
+from node.sessions.backup_receipts import load_receipt, load_receipts, possible_copies
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import sessions_in
+from node.sessions.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
+from node.store.reading import has_store
+
+
+def check_may_back_up(state: Path, eraser: DestinationEraser, known: DestinationCache) -> None:
+    """Raise UnavailableError if a snapshot of a trial could be restored in place of one that the original needs.
+
+    Otherwise a trial backs up, because it may be a replacement whose owner was never asked.
+    """
+    if not is_trial(state):
+        return
+    written = known.written_snapshots()
+    originals = [name for name in eraser.catalog.names() if name not in written]
+    if not originals:
+        return
+    deleted = eraser.deleted() - eraser.stored.tombstones.keys()
+    receipt = load_receipt(state, known.key)
+    if is_declared_trial(state):
+        obstacle = "it was restored as a trial"
+    elif snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
+        obstacle = "the original has a newer snapshot there, whose sessions `lucid-node backup add-sessions` adds"
+    elif deleted and (receipt is None or deleted & receipt.present):
+        obstacle = "it has deleted sessions that the backup still holds"
+    else:
+        return
+    raise UnavailableError(
+        f"this restored data directory does not back up to {eraser.catalog.store.title}, because {obstacle}. "
+        f"If the original is no longer in use, run {REPLACE_COMMAND}; otherwise choose another destination"
+    )
+
+
+def withheld_deletions(local: LocalSessions) -> set[SessionId]:
+    """Return the sessions that the end of a trial would erase from backups. Raises CommandError."""
+    if not is_trial(local.backups) or not has_store(local.records.store):
+        return set()
+    with open_for_reading(local.records) as reader:
+        deleted = sessions_in(reader, DELETIONS)
+    copies = possible_copies(local.backups, load_receipts(local.backups), deleted)
+    return {session for receipt in copies for session in deleted & receipt.present}
+
+
+def replace_original(state: Path) -> None:
+    """End a trial. The next backup, or the running node, applies its deletions. Raises UnavailableError."""
+    with explain_os_errors(f"{state} cannot be written"):
+        answer_trial(state, replaces_original=True)
