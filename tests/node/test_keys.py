@@ -233,7 +233,8 @@ def test_changing_the_passphrase_keeps_the_keys(recorded, typed, home, passphras
     new.write_text("a different horse entirely\n")
     keys = open_vault((home / "vault").read_bytes(), None)
 
-    assert typed("keys", "change-passphrase", "--new-passphrase-file", passphrase)[:2] == (0, {"complete": True})
+    code, change, _ = typed("keys", "change-passphrase", "--new-passphrase-file", passphrase)
+    assert (code, change["complete"]) == (0, True)
     assert typed("keys", "show")[0] == 2
     assert typed("keys", "change-passphrase", "--passphrase-file", passphrase, "--new-passphrase-file", new)[0] == 0
 

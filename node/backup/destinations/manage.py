@@ -165,7 +165,7 @@ def _valid_name(listed: list[Destination], destination: Destination, name: str) 
     if "/" in name:
         raise UsageError("the name must not contain a slash, which would make it look like a path")
     if any(each.name.casefold() == name.casefold() and each.key != destination.key for each in listed):
-        raise UsageError(f"another destination is named {name}: choose a different name")
+        raise UsageError(f"another destination is named {name}: choose a different name", ErrorId.NAME_TAKEN)
     return name
 
 

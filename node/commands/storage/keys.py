@@ -8,6 +8,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from node.appliance import recovery
+from node.backup.destinations.passphrase import replace_passphrase
 from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, format_count, shell_word
 from node.control.client import answers
@@ -24,7 +25,6 @@ from node.sessions.keys.key_export import (
 )
 from node.tor.onion import reader_key
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
-from node.wallet.rotation import change_passphrase
 from node.wallet.tpm import seal_and_verify
 from node.wallet.vault import Secrets, is_vault
 from pipeline.proofs.fingerprint import fingerprint
@@ -184,26 +184,24 @@ def change_vault_passphrase(args: argparse.Namespace, home: Home, console: Conso
         raise UsageError("there is no terminal to ask for the new passphrase: name a file with --new-passphrase-file")
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
     new_phrase = new_passphrase(args.new_passphrase_file, "the key vault from now on", for_others=True)
-    change_passphrase(home.vault, phrase, new_phrase)
-    console.say(f"The keys in {home.path} are now encrypted with the new passphrase.")
+    changed = f"The keys in {home.path} are now encrypted with the new passphrase."
+    change = replace_passphrase(home, phrase, new_phrase, lambda: console.say(changed))
+    for label in change["backups_updated"]:
+        console.say(f"The new passphrase opens the backup at {label}.")
+    for waiting in change["backups_waiting"]:
+        console.warn(
+            f"the new passphrase does not open the backup at {waiting['label']} until the next backup there: "
+            f"{waiting['reason']}"
+        )
     console.say("Update any passphrase file. If the node runs as a service, repeat its `service install` command.")
     if home.access_on.exists():
         console.warn("no device can come in until you run `sudo lucid-node access on` again")
     if phrase is not None:
         console.say("The old passphrase still opens existing key exports and backups, with their future snapshots.")
-    is_complete = not home.tpm.exists() or _reseal(home, new_phrase, console)
-    console.result({"complete": is_complete})
-    return DONE if is_complete else NO
-
-
-def _reseal(home: Home, phrase: bytes, console: Console) -> bool:
-    """Replace the passphrase that the TPM holds, and return whether that worked."""
-    try:
-        seal_and_verify(home.tpm, phrase)
-    except UnavailableError as error:
+    if error := change["tpm_error"]:
         console.warn(f"the TPM still holds the old passphrase ({error}): run `lucid-node keys seal-tpm`")
-        return False
-    return True
+    console.result({"complete": not error, **change})
+    return NO if error else DONE
 
 
 def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -359,6 +357,7 @@ def _define_rotate(parser: CommandParser) -> None:
 def _define_change_passphrase(parser: CommandParser) -> None:
     parser.describe(
         logged(change_vault_passphrase),
+        "The new passphrase opens the connected backups at once, and the others are named. "
         "The keys stay the same, and existing backups and key exports still open with the old passphrase. "
         "If the old one has leaked, also run `lucid-node keys rotate`. "
         "Exits with 1 if the vault was changed but the TPM still holds the old passphrase.",

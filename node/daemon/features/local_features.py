@@ -6,6 +6,7 @@ from functools import partial
 import trio
 
 from consensus.ids import Millis, SessionId
+from node.backup.destinations.passphrase import replace_passphrase
 from node.control.server import ControlServer
 from node.jobs.api import JobApi
 from node.log import EventLog
@@ -15,6 +16,7 @@ from node.search.scheduler import IndexingScheduler
 from node.sessions.export.playback_api import PlaybackKeyApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
+from node.sessions.keys.key_api import PassphraseApi
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.recorder_api import RecorderApi
 
@@ -26,10 +28,11 @@ def register_local_calls(
     now: Callable[[], Millis],
     on_record: Callable[[SessionId], None],
 ) -> None:
-    """Register the calls for recording, annotation and playback. `on_record` is called after each new record."""
+    """Register the calls that need no network. `on_record` is called after each new record."""
     RecorderApi(opened.store, on_record).register(control)
     AnnotationApi(opened.store, annotations, now).register(control)
     JobApi(opened.home, opened.secrets).register(control)
+    PassphraseApi(opened, partial(replace_passphrase, opened.home)).register(control)
     PlaybackKeyApi(opened.store, opened.secrets).register(control)
 
 

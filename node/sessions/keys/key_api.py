@@ -1,4 +1,4 @@
-"""Handlers that let the web UI export, test and rotate the node's keys, and hand over one session's key.
+"""Handlers that let the web UI export, test, protect and rotate the node's keys, and hand over one session's key.
 
 The daemon holds the keys but never the vault's passphrase, so the caller must supply it. Passphrases are never logged.
 """
@@ -125,3 +125,25 @@ class KeyApi:
         made = await trio.to_thread.run_sync(renew, limiter=VAULT_LIMITER)
         self._renewed(made)
         return {"account": made.address.hex(), "generations": len(made.masters)}
+
+
+class PassphraseApi:
+    """The handler of `change_passphrase`. `change` is called with the current and the new passphrase, and blocks."""
+
+    def __init__(self, opened: OpenHome, change: Callable[[bytes | None, bytes], key_calls.PassphraseChange]) -> None:
+        self._opened = opened
+        self._change = change
+
+    def register(self, control: ControlServer) -> None:
+        control.register(key_calls.CHANGE_PASSPHRASE, self._change_passphrase)
+
+    async def _change_passphrase(
+        self, request: Request[key_calls.ChangePassphraseArguments]
+    ) -> key_calls.PassphraseChange:
+        new_phrase = validate_new_passphrase(request.args["passphrase"], request.args["again"])
+
+        def change() -> key_calls.PassphraseChange:
+            phrase, _ = open_typed(vault_bytes(self._opened.home), request.args["vault"])
+            return self._change(phrase, new_phrase)
+
+        return await trio.to_thread.run_sync(change, limiter=VAULT_LIMITER)

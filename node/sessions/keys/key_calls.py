@@ -93,6 +93,37 @@ DRILL_KEYS: Final = DaemonCall(
 )
 
 
+class ChangePassphraseArguments(TypedDict):
+    """The arguments of `change_passphrase`."""
+
+    vault: Annotated[str, "The vault's current passphrase."]
+    passphrase: Annotated[str, "The new passphrase."]
+    again: Annotated[str, "The new passphrase, repeated."]
+
+
+class WaitingBackup(TypedDict):
+    """A destination that the new passphrase does not open until the next backup there."""
+
+    label: Annotated[str, "The destination."]
+    reason: str
+
+
+class PassphraseChange(TypedDict):
+    """The result of `change_passphrase`."""
+
+    tpm_error: Annotated[str, "Why the TPM still holds the old passphrase, or empty."]
+    backups_updated: Annotated[list[str], "The destinations that the new passphrase opens."]
+    backups_waiting: list[WaitingBackup]
+
+
+CHANGE_PASSPHRASE: Final = DaemonCall(
+    "change_passphrase",
+    ChangePassphraseArguments,
+    PassphraseChange,
+    "Change the vault's passphrase, also in the TPM and at the backup destinations that can be reached.",
+)
+
+
 class RotateKeysArguments(TypedDict):
     """The arguments of `rotate_keys`."""
 

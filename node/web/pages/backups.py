@@ -1,23 +1,25 @@
-"""The backups page: whether the recordings are safe, where and how long backups are kept, and the snapshots."""
+"""The backups page: whether the recordings are safe, and what is known about each destination."""
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.backup.calls import BACKUPS, BackupsArguments
+from node.backup.calls import BACKUPS, BackupsArguments, BackupsResult
+from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summary
 from node.backup.destinations.cache import read_cached_snapshots
+from node.backup.destinations.manage import DestinationStatus, list_destinations
 from node.backup.destinations.repository import HomeCopy
-from node.backup.last_run import BackupAccount, load_backup_status, overdue_warning
+from node.backup.last_run import SCRUB, incomplete_warning, load_backup_status, load_failed_checks, overdue_warning
 from node.backup.options import effective_config
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status
 from node.home.data_directory import Home
-from node.sessions.backup_receipts import BackupReceipt
-from node.sessions.protection import KnownBackups, ProtectionTotals
+from node.jobs.start_at_login import login_start
+from node.sessions.protection import ProtectionTotals
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -33,45 +35,60 @@ router: Final = APIRouter()
 RELOAD_S: Final = 2
 
 
+class _DestinationView(NamedTuple):
+    status: DestinationStatus
+    check: CheckSummary
+    snapshots: list[HomeCopy]
+
+
 class _BackupsView(TypedDict):
     to: str
-    late: str | None
-    account: BackupAccount
-    copies: list[HomeCopy]
-    destinations: list[BackupReceipt]
-    doing: str | None
+    made: int
+    destinations: list[_DestinationView]
+    job: BackupsResult
     protection: ProtectionTotals
     warnings: Mapping[str, str]
     """By the code of their finding."""
 
 
 def backups(home: Home) -> _BackupsView:
-    """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
-    account = load_backup_status(home.backups)
-    config = home.config()
-    doing = None
-    if config.backup_to:
+    """Return the locally cached state of the backups. A bucket may be slow, so none is contacted."""
+    configured = home.config().backup_to
+    job = BackupsResult(doing=None)
+    if configured:  # asked first, so that the result of a job that has just ended is shown
         with suppress(CommandError, OSError):
-            doing = ask(home.path, BACKUPS)["doing"]
-    known = KnownBackups.load(home.backups)
-    status = protection_status(home, known)
-    totals = status["protection"]
+            job = ask(home.path, BACKUPS)
+    account = load_backup_status(home.backups)
+    status = protection_status(home)
+    warnings = dict(status["backup_warnings"])
+    if configured and (late := overdue_warning(account, wall_ms())):
+        warnings["backup.late"] = late
+    elif incomplete := incomplete_warning(account):
+        warnings.setdefault("backup.failed", incomplete)
+    if damage := load_failed_checks(home.backups).get(SCRUB):
+        warnings["sessions.damaged"] = damage
     return {
-        "to": config.backup_to,
-        "late": overdue_warning(account, wall_ms()) if config.backup_to else None,
-        "account": account,
-        "copies": read_cached_snapshots(home.backups, account.place),
-        "destinations": known.receipts,
-        "doing": doing,
-        "protection": totals,
-        "warnings": status["backup_warnings"],
+        "to": configured,
+        "made": account.made,
+        "destinations": [_view_of(home, each) for each in list_destinations(home)],
+        "job": job,
+        "protection": status["protection"],
+        "warnings": warnings,
     }
+
+
+def _view_of(home: Home, status: DestinationStatus) -> _DestinationView:
+    key = status.destination.key
+    return _DestinationView(
+        status, check_summary(home.backups, key, wall_ms()), read_cached_snapshots(home.backups, key)
+    )
 
 
 def _form_values(home: Home, folder: str | None) -> dict[str, object]:
     """Return what an operator needs to choose a destination. `folder` is the one that the picker has opened. Blocks."""
     return group_forms(home, "/backups") | {
         "config": effective_config(home),
+        "login": login_start(home),
         "places": backup_places(home.path),
         "browsed": None if folder is None else browse(folder, for_new_backup=True),
     }
@@ -83,16 +100,20 @@ async def show_backups(
 ) -> Response:
     """Show the backups. While a job runs, the page has no forms, and reloads until it can show the result."""
     values = await ask.run_in_thread(backups)
-    may_change = bool(who.csrf) and Scope.OPERATE in who.scopes and (not values["doing"] or refused_form(request))
+    doing = values["job"]["doing"]
+    may_change = bool(who.csrf) and Scope.OPERATE in who.scopes and (not doing or refused_form(request))
     forms = await ask.run_in_thread(_form_values, folder) if may_change else {}
-    answer = page(request, "backups.html", {**values, **forms}, may_change=may_change, saved=saved)
-    if values["doing"] and not may_change:
+    answer = page(
+        request, "backups.html", {**values, **forms}, may_change=may_change, saved=saved, coverage_days=COVERAGE_DAYS
+    )
+    if doing and not may_change:
         answer.headers["refresh"] = str(RELOAD_S)
     return answer
 
 
 @router.post(
-    "/backups", dependencies=[needs(Scope.OPERATE), logs("start job", "backup", "drill"), forms_on("/backups")]
+    "/backups",
+    dependencies=[needs(Scope.OPERATE), logs("start job", "backup", "drill", "full_drill"), forms_on("/backups")],
 )
 async def start_job(ask: DaemonClientDep, sent: Form) -> Response:
     """Start a backup or a restore test."""

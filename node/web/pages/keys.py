@@ -1,4 +1,4 @@
-"""The keys page: public keys, key export, restore test and rotation."""
+"""The keys page: public keys, passphrase, key export, restore test and rotation."""
 
 import time
 from base64 import b64decode
@@ -11,10 +11,13 @@ from node.control.client import ask
 from node.health import check_home as at_home
 from node.health.calls import STATUS
 from node.home.data_directory import Home
+from node.jobs.start_at_login import has_service
 from node.sessions.keys.key_calls import (
+    CHANGE_PASSPHRASE,
     DRILL_KEYS,
     EXPORT_KEYS,
     ROTATE_KEYS,
+    ChangePassphraseArguments,
     DrillKeysArguments,
     ExportKeysArguments,
     RotateKeysArguments,
@@ -25,7 +28,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
-from node.web.rendering import download_headers, restart_page, see_other
+from node.web.rendering import download_headers, page, restart_page, see_other
 from node.web.request_log import logs
 from pipeline.proofs.fingerprint import fingerprint
 
@@ -42,7 +45,14 @@ def keys(home: Home) -> dict[str, object]:
         "drill": load_key_test(home.drill),
         "faults_max": FAULTS_MAX,
         "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
+        "services": _services(home),
     }
+
+
+def _services(home: Home) -> list[str]:
+    """Return the commands that have stored the passphrase for a service. Only root can repeat them."""
+    in_use = {"service install": has_service(home), "access on": home.access_on.exists()}
+    return [f"sudo lucid-node {command}" for command, is_used in in_use.items() if is_used]
 
 
 async def _check_repeated_passphrase(sent: Form) -> None:
@@ -69,6 +79,23 @@ async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
     name = f"lucid-keys-{time.strftime('%Y-%m-%d')}{mark}.backup"
     headers = download_headers(name)
     return Response(b64decode(made["export"]), media_type="application/octet-stream", headers=headers)
+
+
+@router.post(
+    "/keys/passphrase",
+    dependencies=[
+        needs(Scope.OPERATE),
+        needs(Scope.WATCH),
+        Depends(_check_repeated_passphrase),
+        requires_totp,
+        logs("keys change-passphrase"),
+    ],
+)
+async def change_vault_passphrase(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Change the passphrase of the keys, and show which backups it opens."""
+    asked = ChangePassphraseArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
+    change = await ask(CHANGE_PASSPHRASE, asked)
+    return page(request, "keys.html", await ask.run_in_thread(keys), change=change)
 
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE), logs("check keys")])

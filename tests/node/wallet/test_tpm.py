@@ -70,7 +70,8 @@ def test_vault_unlocks_automatically_only_where_it_was_sealed(
         assert run("show")[0] == 0
         monkeypatch.setenv("TPM2TOOLS_TCTI", f"device:{tmp_path}/no-tpm")
         change_back = ("--passphrase-file", str(tmp_path / "new"), "--new-passphrase-file", phrase[1])
-        assert run("change-passphrase", *change_back) == (1, {"complete": False})
+        code, change = run("change-passphrase", *change_back)
+        assert (code, change["complete"]) == (1, False)
         assert len(unlock(home, phrase[1]).masters) == 2
 
         assert run("seal-tpm", "--remove") == (0, {"sealed": False})

@@ -11,6 +11,7 @@ import pytest
 
 from consensus.signing import KeyPair
 from node.admin_log.files import LogFiles
+from node.backup.known_destinations import connected_destinations
 from node.home.disks import mounted_disks
 from node.home.settings import SETTINGS
 from node.joining.founding import FoundingRequest, create_network
@@ -46,6 +47,7 @@ async def new_authenticator(client: httpx.AsyncClient, page: str) -> dict[str, s
 async def test_other_roles_and_all_tokens_are_refused(ann: Operator) -> None:
     client, token = ann.client, bearer(ann.accounts, Scope.READ_SESSIONS, Scope.OPERATE)
     forms = ["", "/restart", "/backups", "/alerts/test", "/accounts", "/tokens", "/tokens/revoke", "/network/create"]
+    forms += ["/backups/rename", "/backups/retire", "/backups/login"]
     for page in ("/settings", "/settings/account", *PAGES):
         assert (await client.get(page, headers=token)).status_code == 403, page
     for form in (*forms, "/account/recovery"):
@@ -155,7 +157,7 @@ async def test_backup_destination_is_saved_only_if_it_works(ann: Operator, tmp_p
         assert (status >= 400, "mistyped" in page, ann.home.backup_keys.exists()) == (True, False, False)
         assert ann.home.config().backup_to == directory["to"]
         assert (await ann.post("/settings/backups", bucket | {"secret": KEYS.secret}))[0] == 303
-        assert read_keys(ann.home.config().backup_keys_file) == KEYS
+        assert read_keys(connected_destinations(ann.home)[-1].backup_keys_file) == KEYS
         assert ann.home.backup_keys.stat().st_mode & 0o777 == 0o600
         status, _ = await ann.post("/settings/backups/test", {})
         assert (status, KEYS.secret in (await ann.client.get("/backups")).text, s3.objects) == (303, False, {})
@@ -267,8 +269,10 @@ async def test_log_has_the_new_values_of_settings_but_no_secret(ann: Operator, t
 
 async def test_previous_credentials_stay_if_the_settings_cannot_be_saved(ann: Operator, monkeypatch) -> None:
     ann.home.backup_keys.write_bytes(b"previous")
-    monkeypatch.setattr("node.web.settings.backups._test", lambda *_: ann.home.settings.write_text("# edited\n"))
-    bucket = {"kind": "bucket", "to": "https://s3.example/new", "access": KEYS.access, "secret": KEYS.secret}
+    monkeypatch.setattr(
+        "node.web.settings.backups.probe_destination", lambda *_, **__: ann.home.settings.write_text("# edited\n")
+    )
+    bucket = {"kind": "bucket", "to": "http://127.0.0.1:9/new", "access": KEYS.access, "secret": KEYS.secret}
     assert "were changed meanwhile" in (await ann.post("/settings/backups", bucket))[1]
     assert ann.home.backup_keys.read_bytes() == b"previous"
 
@@ -348,7 +352,7 @@ async def test_a_disk_is_picked_from_the_list_or_browsed_to(ann: Operator, tmp_p
         ({"to": "~/usb"}, "usb"),
     ):
         assert (await ann.post("/settings/backups", {"kind": "directory", **fields}))[0] == 303
-        assert ann.home.config().backup_to == f"{disk}/{folder}"
+        assert connected_destinations(ann.home)[-1].backup_to == f"{disk}/{folder}"
     status, page = await ann.post("/settings/backups", {"kind": "directory", "to": "usb"})
     assert (status, 'name="to" value="usb"' in page, 'id="refusal-to"' in page) == (400, True, True)
     await signed_in(ann.client, ann.accounts, "reviewer")

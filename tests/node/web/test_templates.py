@@ -152,12 +152,14 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
 
 def test_keys_page_shows_restore_test_faults() -> None:
     drill = Drill(AT, "keys.backup", 1, 3, 1, ("it holds another node's identity",))
-    page = render("keys.html", node="ab" * 32, fingerprint="", account=None, drill=drill, findings=[], faults_max=100)
+    page = render(
+        "keys.html", node="ab" * 32, fingerprint="", account=None, drill=drill, findings=[], services=[], faults_max=100
+    )
     assert "it holds another node&#39;s identity" in page
     assert "Only the first" not in page
     many = replace(drill, faults=drill.faults * 100)
     assert "Only the first 100 errors" in render(
-        "keys.html", node="", fingerprint="", account=None, drill=many, findings=[], faults_max=100
+        "keys.html", node="", fingerprint="", account=None, drill=many, findings=[], services=[], faults_max=100
     )
 
 

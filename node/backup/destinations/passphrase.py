@@ -1,0 +1,55 @@
+"""Changing the vault's passphrase, and making the TPM and the backup destinations follow at once."""
+
+from collections.abc import Callable
+
+from node.backup.destinations.repository import SnapshotSeries
+from node.backup.destinations.vaults import store_vault
+from node.backup.known_destinations import KnownDestination, known_destinations, open_known
+from node.exits import CommandError, UnavailableError
+from node.home.data_directory import Home
+from node.sessions.keys.key_calls import PassphraseChange
+from node.sessions.trial_restore import is_trial
+from node.wallet.passphrases import vault_bytes
+from node.wallet.rotation import change_passphrase
+from node.wallet.tpm import seal_and_verify
+from node.wallet.vault import Secrets
+
+
+def replace_passphrase(
+    home: Home, phrase: bytes | None, new_phrase: bytes, on_changed: Callable[[], None] = lambda: None
+) -> PassphraseChange:
+    """Change the passphrase everywhere within reach. Blocks; raises CommandError only if nothing was changed.
+
+    `on_changed` is called once the vault has the new one, because reaching a bucket can take minutes.
+    """
+    destinations = known_destinations(home)
+    secrets = change_passphrase(home.vault, phrase, new_phrase)
+    on_changed()
+    change = PassphraseChange(tpm_error="", backups_updated=[], backups_waiting=[])
+    if home.tpm.exists():
+        try:
+            seal_and_verify(home.tpm, new_phrase)
+        except UnavailableError as error:
+            change["tpm_error"] = str(error)
+    for known in destinations:
+        try:
+            _store_vault_at(home, secrets, known)
+        except (CommandError, OSError) as error:
+            change["backups_waiting"].append({"label": known.destination.label, "reason": str(error)})
+        else:
+            change["backups_updated"].append(known.destination.label)
+    return change
+
+
+def _store_vault_at(home: Home, secrets: Secrets, known: KnownDestination) -> None:
+    """Add the vault to a backup. This takes no lock, since it replaces and removes nothing."""
+    if known.destination.is_retired:
+        raise UnavailableError("it is retired")
+    if known.is_away:
+        raise UnavailableError("its disk is not connected")
+    if is_trial(home.backups):
+        raise UnavailableError("this data directory is a trial restore")
+    with open_known(home, known.config) as store:
+        if not any(series.list_snapshots(store) for series in SnapshotSeries.all_of(secrets)):
+            raise UnavailableError("it has none of this node's snapshots")
+        store_vault(SnapshotSeries.of(secrets), store, vault_bytes(home))
