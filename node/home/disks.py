@@ -31,6 +31,16 @@ def mounted_disks(system: Path = _ROOT) -> list[Path]:
     return sorted(set(points))
 
 
+def volume_id(path: Path, system: Path = _ROOT) -> str:
+    """Return the UUID of a path's file system, or an empty string if udev lists none, as for a network share."""
+    with suppress(OSError):
+        device = path.stat().st_dev
+        for link in sorted((system / "dev/disk/by-uuid").iterdir()):
+            if link.stat().st_rdev == device:
+                return link.name
+    return ""
+
+
 def _mounts(system: Path) -> Iterator[tuple[str, str, str, str]]:
     """Yield the source, the mount point, the type and the options of each mount."""
     for line in (system / "proc/self/mounts").read_bytes().splitlines():

@@ -39,6 +39,8 @@ class Destination:
     tag: str = ""
     """The name of the object by which it is recognised without keys: the marker, once it has one."""
     tag_digest: str = ""
+    volume: str = ""
+    """The UUID of its file system, if known, which tells it from a copy on another disk."""
     is_added: bool = False
     """Whether the owner has added it to the automatic backups."""
     is_new: bool = False
@@ -92,6 +94,7 @@ class _Entry(TypedDict):
     marker: str
     tag: str
     tag_digest: str
+    volume: str
     is_added: bool
     is_new: bool
     may_be_empty: bool

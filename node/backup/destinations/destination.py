@@ -7,13 +7,14 @@ from pathlib import Path
 from typing import Final
 
 from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.presence import all_destinations, has_tag, tag_digest
+from node.backup.destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.backup.paths import BackupPaths
 from node.backup.receipts import drop_results, limit_receipt
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.files.state_file import DamagedFileError
+from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.backup_destinations import (
@@ -137,7 +138,11 @@ class _Sighting:
         )
 
     def _by_marker(self) -> list[Destination]:
-        same = [each for each in self.destinations if each.marker == self.marker]
+        same = [
+            each
+            for each in self.destinations
+            if each.marker == self.marker and not is_other_volume(each, self._store.title)
+        ]
         here = [each for each in same if each.is_at(self._store.title)]
         unmarked = [each for each in self.seen_here if not each.marker and not each.is_new]
         return here or [each for each in same if self._has_moved_here(each)] or self._added or unmarked
@@ -207,6 +212,8 @@ class _Sighting:
     def save(self) -> None:
         """Record the destination and its location. A failed write is only reported, as for the cache."""
         own = replace(self._known.destination, is_new=False, may_be_empty=False)
+        if not own.is_bucket:
+            own = replace(own, volume=disks.volume_id(Path(self._store.title)) or own.volume)
         listed = list(self.destinations)
         if self.marker:
             sealed = self._key.key.seal(bytes.fromhex(self.marker), self._key.marker.encode())

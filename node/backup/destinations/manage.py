@@ -25,7 +25,7 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.store.reading import has_store
 
-NAME_LENGTH: Final = 64
+NAME_MAX: Final = 64
 _SELECTING: Final = ("backup_to", "backup_keys_file", "backup_region", "backup_addressing", "backup_append_only")
 """The settings that describe one destination."""
 
@@ -159,7 +159,7 @@ def find_destination(home: Home, wanted: str) -> Destination:
 
 def _valid_name(listed: list[Destination], destination: Destination, name: str) -> str:
     try:
-        name = validate_text(" ".join(name.split()), least=1, most=NAME_LENGTH)
+        name = validate_text(" ".join(name.split()), least=1, most=NAME_MAX)
     except InvalidTextError as error:
         raise UsageError(f"the name cannot be used: {error}") from error
     if "/" in name:

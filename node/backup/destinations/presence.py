@@ -106,9 +106,15 @@ def has_tag(destination: Destination, directory: str) -> bool:
     """Return whether a directory has the object that identifies a destination."""
     try:
         with Path(directory, destination.tag).open("rb") as file:
-            return tag_digest(file.read(_TAG_READ_BYTES)) == destination.tag_digest
+            stored = file.read(_TAG_READ_BYTES)
     except OSError:
         return False
+    return tag_digest(stored) == destination.tag_digest and not is_other_volume(destination, directory)
+
+
+def is_other_volume(destination: Destination, directory: str) -> bool:
+    """Return whether a directory is known to be on another file system than a destination."""
+    return bool(destination.volume) and disks.volume_id(Path(directory)) not in {"", destination.volume}
 
 
 def tag_digest(stored: bytes) -> str:

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
-from node.backup.checks.results import CheckSummary, check_summary
+from node.backup.checks.results import CheckSummary, check_summary, describe_check
 from node.backup.destinations.manage import (
     DestinationStatus,
     find_destination,
@@ -55,9 +55,7 @@ def _describe(status: DestinationStatus, check: CheckSummary) -> Iterator[str]:
     yield f"{destination.name}: {destination.location} ({'retired' if destination.is_retired else use}{connection})"
     contents = f"{format_time(account.made)}, {format_count(status.sessions, 'session')}"
     yield f"  last backup  {contents if account.made else 'none known'}"
-    if check["outcome"] != "none":
-        coverage = "" if check["percent"] is None else f"; {check['percent']} % read back in the last 30 days"
-        yield f"  last check   {format_time(check['at'])}, {check['outcome']}{coverage}"
+    yield f"  check        {describe_check(check)}"
     if status.pending_deletions:
         yield f"  to erase     {format_count(status.pending_deletions, 'deleted session')}"
     for problem in filter(None, (account.trouble, status.failed_check)):

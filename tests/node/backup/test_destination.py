@@ -65,7 +65,7 @@ def test_two_disks_can_alternate_at_one_mount_point(machine: Machine, disk: Path
     machine.backup("--chunks", "--init")
     swap()
     code, _, stderr = machine.backup("--chunks")
-    assert (code, "second disk" in stderr, len(machine.snapshots())) == (0, True, 1)
+    assert (code, stderr) == (0, "")
     assert machine.restore("new")[1].plays(session)
 
 

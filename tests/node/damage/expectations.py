@@ -53,7 +53,7 @@ UNREPORTED = {
     _removed("backups/copies/* payrolls/cashbook/* payrolls/received payrolls/due* payrolls/N.payroll"): (
         "fetched or calculated again when it is needed"
     ),
-    _removed("backups/ backups/receipts/* backups/written-N drill"): (
+    _removed("backups/ backups/named-destinations backups/receipts/* backups/written-N drill"): (
         "the same as after a restore or an upgrade; `doctor` asks for the backup or the test that is then due"
     ),
     "payrolls/stages:removed": "reported only if a stage has outdated files; otherwise it is applied again",
