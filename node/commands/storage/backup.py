@@ -3,23 +3,31 @@
 import argparse
 import os
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
 from functools import partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
-from node.backup.create import back_up_and_record
+from node.backup.create import BackupResult, back_up_and_record
 from node.backup.destinations.cache import read_access
-from node.backup.destinations.connection import destination_warnings, open_destination, refuse_new_directory_inside
+from node.backup.destinations.connection import (
+    create_directory,
+    destination_warnings,
+    open_destination,
+    probe_destination,
+    refuse_new_directory_inside,
+)
+from node.backup.destinations.manage import add_destination
 from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import SnapshotSeries
+from node.backup.destinations.rotation import back_up_connected
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.destinations.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.backup.erasure import erasing_afterwards
 from node.backup.forget import forget, unlock_destination
-from node.backup.known_destinations import remember_destination
+from node.backup.known_destinations import connected_destinations, remember_destination, select_destination
 from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
@@ -28,12 +36,13 @@ from node.backup.restoring.overview import BackupOverview, check_readable, descr
 from node.commands import date_options
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.commands.storage import after_restore
+from node.commands.storage.backup_destinations import define_destinations, define_rename, define_retire
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import ObjectStore
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
@@ -64,14 +73,19 @@ def _with_destination(command: Command) -> CommandHandler:
 def _settings(args: argparse.Namespace, home: Home) -> Config:
     """Return the settings, overridden by the options that select a destination."""
     config = home.config() if home.settings.exists() else Config()
+    wanted = getattr(args, "to", None) or (config.backup_to if _is_for_one_destination(args) else "")
+    config = select_destination(home, config, wanted)
     return replace(
         config,
-        backup_to=getattr(args, "to", None) or config.backup_to,
         backup_keys_file=getattr(args, "keys_file", None) or config.backup_keys_file,
         backup_region=getattr(args, "region", None) or config.backup_region,
         backup_addressing=getattr(args, "addressing", None) or config.backup_addressing,
         backup_append_only=getattr(args, "append_only", config.backup_append_only),
     )
+
+
+def _is_for_one_destination(args: argparse.Namespace) -> bool:
+    return args.init or any(name in args for name in ("to", "keys_file", "region", "addressing", "append_only"))
 
 
 @contextmanager
@@ -87,9 +101,58 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
         yield endpoint
 
 
+def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Create a snapshot at one destination, or at all connected ones. Exit with 1 if one is incomplete."""
+    from node.lost_files import BACKUP_CHECKS
+
+    if _is_for_one_destination(args) or not home.settings.exists() or len(targets := connected_destinations(home)) < 2:
+        return _with_destination(_back_up_to)(args, home, console)
+    home.check()
+    secrets = unlock(home, args.passphrase_file)
+    _apply_retention(home, secrets, console)
+    with erasing_afterwards(home, secrets, console.warn):
+        runs = back_up_connected(
+            home,
+            secrets,
+            BACKUP_CHECKS,
+            lambda _home, config: open_destination(config, partial(_socks, home, config, console)),
+            targets=targets,
+            options=partial(options_from_config, chunks=args.chunks, chain=args.chain),
+            progress=_progress(console, "sent"),
+        )
+    reports = [_report_backup(home, console, run.result, run.warnings) for run in runs if run.result is not None]
+    failures = {run.location: run.failure for run in runs if run.failure is not None}
+    for location, failure in failures.items():
+        console.warn(f"the backup to {location} failed: {failure}")
+    code = max((failure.code for failure in failures.values()), default=DONE)
+    if not reports:
+        raise next(iter(failures.values()))
+    failed = [{"place": location, "error": str(failure)} for location, failure in failures.items()]
+    console.result({**reports[0], "destinations": reports, "failed": failed})
+    return code or (NO if any(report["faults"] for report in reports) else DONE)
+
+
 @_with_destination
-def backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
-    """Create a snapshot. Exit with 1 if it is incomplete."""
+def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+    """Add a destination to the automatic backups, and make its first one."""
+    home.check()
+    refuse_new_directory_inside(store, home.path)
+    config = _settings(args, home)
+    secrets = unlock(home, args.passphrase_file)
+    if isinstance(store, DirectoryObjectStore):
+        create_directory(store.root)
+    else:
+        probe_destination(store, append_only=config.backup_append_only)
+    added = add_destination(home, config, store, args.name)
+    console.logged_outcome = "succeeded"
+    console.say(f"{added.name} gets automatic backups while Lucid runs.")
+    args.to = store.title  # it may have been given by its former name
+    return _back_up_to(args, home, console, store, secrets)
+
+
+def _back_up_to(
+    args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, unlocked: Secrets | None = None
+) -> int:
     from node.lost_files import BACKUP_CHECKS
 
     home.check()
@@ -97,23 +160,34 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
     options = replace(
         options_from_config(home, _settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init
     )
-    secrets = unlock(home, args.passphrase_file)
+    secrets = unlocked or unlock(home, args.passphrase_file)
     remember_destination(home.backups, store.title, _settings(args, home))
+    _apply_retention(home, secrets, console)
+    with erasing_afterwards(home, secrets, console.warn):
+        source = BackupSource.of(home, BACKUP_CHECKS)
+        made = back_up_and_record(source, secrets, store, options, _progress(console, "sent"))
+    console.result(_report_backup(home, console, made, [*made.warnings, *destination_warnings(store, home.path)]))
+    return NO if made.faults else DONE
+
+
+def _apply_retention(home: Home, secrets: Secrets, console: Console) -> None:
     if home.config().retention_s:
         from node.commands.desktop.recover import run_retention  # slow to load
 
         run_retention(home, secrets, console)
-    with erasing_afterwards(home, secrets, console.warn):
-        source = BackupSource.of(home, BACKUP_CHECKS)
-        made = back_up_and_record(source, secrets, store, options, _progress(console, "sent"))
+
+
+def _report_backup(home: Home, console: Console, made: BackupResult, warnings: Sequence[str]) -> dict[str, object]:
+    """Print the result at one destination, and return its JSON fields."""
+    place, label = made.destination.location, made.destination.label
     sessions = format_count(made.closed, "session is", "sessions are")
     if made.faults:
         console.logged_outcome = "failed"
-        console.say(f"INCOMPLETE: the new snapshot at {store.title} is missing the items that the warnings name.")
+        console.say(f"INCOMPLETE: the new snapshot at {label} is missing the items that the warnings name.")
     elif made.left_out:
-        console.say(f"Only the records of {format_count(made.closed, 'session')} are backed up at {store.title}.")
+        console.say(f"Only the records of {format_count(made.closed, 'session')} are backed up at {label}.")
     else:
-        console.say(f"{sessions} backed up at {store.title}; {size(made.sent)} were sent.")
+        console.say(f"{sessions} backed up at {label}; {size(made.sent)} were sent.")
     if made.unfinished:
         console.say(f"{format_count(made.unfinished, 'session has', 'sessions have')} not ended: back up again later.")
     if made.left_out:
@@ -121,18 +195,17 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
             f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
             "add --chunks to include them."
         )
-    same_disk = _report_same_disk(home, store, console)
+    same_disk = not made.destination.is_bucket and _report_same_disk(home, DirectoryObjectStore(Path(place)), console)
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
-    warnings = [*made.warnings, *destination_warnings(store, home.path)]
+    if made.destination.is_retired:
+        warnings = [*warnings, f"{label} is retired, and counts as protection only after `lucid-node backup add`"]
     for warning in warnings:
         console.warn(warning)
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
     sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed, "same_disk": same_disk}
-    console.result(
-        {"place": store.title, "snapshot": snapshot_id(made.name), **sizes, "faults": made.faults, "warnings": warnings}
-    )
-    return NO if made.faults else DONE
+    names = {"place": place, "name": made.destination.name, "snapshot": snapshot_id(made.name)}
+    return {**names, **sizes, "faults": made.faults, "warnings": warnings}
 
 
 @_with_destination
@@ -430,10 +503,15 @@ def _add_destination(parser: CommandParser, *names: str) -> None:
         dest="to",
         default=unset,
         help=(
-            "the backup location: a directory, or an S3 bucket such as http://ADDRESS.onion/BUCKET (default: "
-            "backup.to in config.toml)"
+            "a directory, an S3 bucket such as http://ADDRESS.onion/BUCKET, or a name from `backup destinations` "
+            "(default: backup.to in config.toml, or an added destination while that disk is away)"
         ),
     )
+    _add_access(parser)
+
+
+def _add_access(parser: CommandParser) -> None:
+    unset = argparse.SUPPRESS
     parser.add_argument(
         "--keys-file",
         metavar="FILE",
@@ -485,6 +563,7 @@ def define_backup(parser: CommandParser) -> None:
         # An entry for each routine backup would outdate its snapshot at once.
         logged(backup, action=lambda args: "backup" if args.init else None),
         "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
+        "Without --to, it goes to backup.to and every added destination, except the disks that are away. "
         "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
         examples=["lucid-node backup --to /media/disk/lucid"],
     )
@@ -504,6 +583,10 @@ def define_backup(parser: CommandParser) -> None:
         action="store_true",
         help="start over at a destination that has lost this node's earlier backups, such as a new disk",
     )
+    parser.add_command("destinations", "list the disks and buckets, and what each holds", define_destinations)
+    parser.add_command("add", "add a disk or bucket to the automatic backups", _define_add)
+    parser.add_command("rename", "rename a destination", define_rename)
+    parser.add_command("retire", "stop using a destination", define_retire)
     parser.add_command("list", "list the snapshots", _define_list)
     parser.add_command("restore", "restore a snapshot to a new data directory", _define_restore)
     parser.add_command("add-sessions", "add a backup's sessions to this data directory", _define_add_sessions)
@@ -515,6 +598,18 @@ def define_backup(parser: CommandParser) -> None:
     )
     parser.add_command("forget", "remove snapshots by date or by ID", _define_forget)
     parser.add_command("unlock", "remove stale locks from the destination", _define_unlock)
+
+
+def _define_add(parser: CommandParser) -> None:
+    parser.describe(
+        logged(add_and_back_up),
+        "Makes the first backup there, and sets backup.to if it is empty. Several disks may share a path. "
+        "Exits with 1 if the snapshot is incomplete.",
+        examples=["lucid-node backup add /media/disk/lucid --name Blue"],
+    )
+    parser.add_argument("to", metavar="DEST", help="a directory, or an S3 bucket such as https://HOST/BUCKET")
+    parser.add_argument("--name", metavar="NAME", default="", help="what to call it (default: Disk 1, Disk 2, ...)")
+    _add_access(parser)
 
 
 def _define_list(parser: CommandParser) -> None:
