@@ -47,6 +47,8 @@ _LINKABLE: Final = {
 }
 """Subdirectories that may be symbolic links to another disk. Other links to directories are not followed."""
 _ROW: Final = struct.Struct(">HI")
+_RECORD_ROW: Final = struct.Struct(">HIc")
+_RECORD_CRC: Final = crc32(RECORD)
 _ENDS: Final = 1024
 """On average, one key in this many ends a piece."""
 
@@ -64,6 +66,20 @@ class PieceWriter:
         length = len(self._piece)
         if length >= PIECE_BYTES_MAX or (length >= PIECE_BYTES_MIN and crc32(key) % _ENDS == 0):
             self.end()
+
+    def add_records(self, rows: list[tuple[bytes, bytes]]) -> bytes:
+        """Append rows of the store as `add` would, and return their bytes. Most batches cannot end a piece."""
+        header = _RECORD_ROW.pack
+        packed = b"".join([header(len(key) + 1, len(value), RECORD) + key + value for key, value in rows])
+        length = len(self._piece) + len(packed)
+        if length < PIECE_BYTES_MIN or (
+            length < PIECE_BYTES_MAX and 0 not in [crc32(key, _RECORD_CRC) % _ENDS for key, _ in rows]
+        ):
+            self._piece += packed
+        else:
+            for key, value in rows:
+                self.add(RECORD + key, value)
+        return packed
 
     def end(self) -> None:
         """Finish the current batch of rows, so that the next row starts a new one."""
@@ -94,9 +110,12 @@ def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
 def write_files(root: Path, pieces: PieceWriter, excluded: Collection[Path]) -> list[str]:
     """Write the small files below `root`, except `excluded`. Return a message for each one that had to be skipped."""
     faults = list[str]()
-    for path in _files_below(root, excluded, faults, set()):
+    start = len(os.path.join(root, ""))
+    left_out = {os.path.join(root, path.relative_to(root)) for path in excluded if path.is_relative_to(root)}
+    for path in _files_below(str(root), left_out, faults, set()):  # `Path` objects would cost more than the reading
         try:
-            data = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
+            with open(path, "rb", buffering=0) as file:
+                data = file.readall() if os.fstat(file.fileno()).st_size <= FILE_BYTES_MAX else None
         except FileNotFoundError:  # a journal whose chunk has just been sealed
             continue
         except OSError as error:
@@ -105,23 +124,23 @@ def write_files(root: Path, pieces: PieceWriter, excluded: Collection[Path]) -> 
         if data is None:
             faults.append(f"{path} is larger than {size(FILE_BYTES_MAX)}: move it out of the data directory")
         else:
-            pieces.add(file_key(root, path), data)
+            pieces.add(FILE + os.fsencode(path[start:]), data)
     pieces.end()
     return faults
 
 
-def _files_below(folder: Path, excluded: Collection[Path], faults: list[str], links: set[str]) -> Iterator[Path]:
+def _files_below(folder: str, excluded: Collection[str], faults: list[str], links: set[str]) -> Iterator[str]:
     """Yield the files of a directory tree in a fixed order, and add what cannot be read to `faults`."""
     try:
         entries = sorted(os.scandir(folder), key=lambda entry: (entry.is_dir(), entry.name))
     except FileNotFoundError:  # the journals of a session that has just been closed
         return
     except OSError as error:
-        if folder.name != "lost+found":
+        if os.path.basename(folder) != "lost+found":
             faults.append(f"{folder} cannot be read: {reason(error)}")
         return
     for entry in entries:
-        path = folder / entry.name
+        path = entry.path
         if path in excluded or entry.name == "crash.txt" or (entry.name.startswith(".") and not entry.is_dir()):
             continue
         if entry.is_file():
@@ -129,21 +148,20 @@ def _files_below(folder: Path, excluded: Collection[Path], faults: list[str], li
         elif entry.is_dir(follow_symlinks=False):
             yield from _files_below(path, excluded, faults, links)
         elif entry.is_symlink() and entry.name in _LINKABLE:
-            if not path.exists():
+            if not os.path.exists(path):
                 faults.append(f"{path} links to {os.readlink(path)}, which does not exist: mount its disk")
             elif entry.is_dir() and (target := os.path.realpath(path)) not in links:
                 yield from _files_below(path, excluded, faults, links | {target})
 
 
-def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the store's rows from one consistent view. `chain` includes the blockchain, which peers also have."""
+def records(reader: Reader, *, chain: bool) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
+    """Return batches of rows from one consistent view. `chain` includes the blockchain, which peers also have."""
     tables = TABLES
     if chain:
         from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # slow import (0.3 s)
 
         tables |= (READ_AT_START | READ_LATER) - {"journal"}
-    for key, value in reader.snapshot_rows(sorted(tables)):
-        yield RECORD + key, value
+    return reader.snapshot_batches(sorted(tables))
 
 
 def record_key(table: str, key: Key) -> bytes:

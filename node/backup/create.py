@@ -25,6 +25,7 @@ from node.backup.destinations.locks import DestinationLocks, LockedError
 from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.destinations.snapshots import StoredSnapshot
+from node.backup.destinations.surveys import SurveyCache
 from node.backup.destinations.vaults import store_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import save_check, update_backup_status
@@ -38,6 +39,7 @@ from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE, has_versioning
 from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
@@ -90,6 +92,15 @@ class PieceUploader:
                     self._waiting[name] = offset, len(piece)
                     return
         self.uploaded[name] = self._series.put(self._store, name, piece)
+
+    def reuse(self, pieces: dict[str, int]) -> bool:
+        """Add pieces by their hexadecimal digests and sizes, and return True, if the destination has them all."""
+        sizes = {Digest(bytes.fromhex(digest)): size for digest, size in pieces.items()}
+        if any(self.stored.get(self._series.object_of(digest)) != size + OVERHEAD for digest, size in sizes.items()):
+            return False
+        self.digests += sizes
+        self.size += sum(sizes.values())
+        return True
 
     @property
     def pending_bytes(self) -> int:
@@ -157,6 +168,8 @@ def back_up(
         stack.enter_context(locks.writing())
         eraser = DestinationEraser(store, secrets, reader, known, locks)
         made = _BackupRun(source, eraser, known, locks, options).run(reader, stack, progress)
+        if has_versioning(store):
+            known.save_note(VERSIONING_NOTE, [store.title])
     return replace(made, warnings=(*warnings, *made.warnings))
 
 
@@ -185,8 +198,11 @@ class _BackupRun:
         self._deleted_elsewhere = frozenset[SessionId]()
         self._at = wall_ms()
         self._broken = set[SessionId]()
-        self._lacks_files = False
-        """Whether an older snapshot may have the only intact copy of a small file."""
+        self._file_problems = list[str]()
+        """The reasons why an older snapshot may have the only intact copy of a small file."""
+        self._surveys = SurveyCache(known)
+        self._archives = dict[str, int]()
+        self._is_listing_cached = False
         self._faults = list[str]()
         self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
@@ -197,6 +213,7 @@ class _BackupRun:
         store = self._store
         catalog = self._catalog
         listed, chunks = cached_chunks(series, store, self._known, self._listing_key(), self._at)
+        self._is_listing_cached = listed != self._at
         pieces = series.objects(store, "pieces")
         formers = [former for former in catalog.series[1:] if former.name not in self._retired or catalog.names(former)]
         stored = {series: chunks} | {former: list_chunks(former, store) for former in formers}
@@ -229,6 +246,8 @@ class _BackupRun:
         self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
         cache_chunks(series, store, self._known, self._listing_key(), listed, chunks)
+        if not pruner.damaged and (survey := recordings.reusable(self._archives, wanted=bool(self._options.chunks))):
+            self._surveys.save(stored, survey)
         left_out = 0 if self._options.chunks else recordings.pending_bytes
         faults = (*self._faults, *recordings.faults.messages())
         warnings = (*self._warnings, *pruner.warnings)
@@ -311,8 +330,8 @@ class _BackupRun:
         losses = [*checks.lost(root)]
         self._faults += faults
         self._warnings += losses
-        self._lacks_files = bool(faults or losses)
-        if self._lacks_files and self._catalog.names():
+        self._file_problems = [*faults, *losses]
+        if self._file_problems and self._catalog.names():
             self._warnings.append(
                 "all earlier snapshots are kept while files are damaged or missing: choose one from "
                 "`lucid-node backup list`, and copy them from `lucid-node backup restore DIR --snapshot ID`"
@@ -336,22 +355,21 @@ class _BackupRun:
         self._write_files(pieces, excluded)
         if reader is not None:
             self._check_redo_log(reader)
-            for key, value in records(reader, chain=options.chain):
-                inventory.observe(key, value)
-                pieces.add(key, value)
+            for table, rows in records(reader, chain=options.chain):
+                inventory.observe_records(table, rows)
+                self._surveys.add_rows(table, pieces.add_records(rows))
             pieces.end()
-        recordings = RecordingBackup(
-            self._paths, local.open_chunks(), local.journals, reader, self._store, stored, self._deleted
-        )
-        recordings.survey(inventory.sessions, wanted=bool(options.chunks), has_network=self._has_network)
-        self._broken = set() if reader is None else sessions_missing_records(reader).intersection(inventory.sessions)
-        for session in sorted(self._broken):
-            inventory.sessions[session] = b""  # as if open, so that no snapshot with all its records is pruned
-            recordings.faults.add(f"records of session {session.hex()} are lost: restore an earlier snapshot")
+        files = local.open_chunks()
+        recordings = RecordingBackup(self._paths, files, local.journals, reader, self._store, stored, self._deleted)
+        self._surveys.add_files(files.directories)
+        self._surveys.add_selection(self._deleted, wanted=bool(options.chunks))
+        if (saved := self._surveys.load(stored)) and uploader.reuse(saved.archives):
+            recordings.reuse(saved)
+        else:
+            self._survey(reader, uploader, recordings, inventory)
         if elsewhere := self._deleted.intersection(inventory.sessions) - sessions_in(reader, DELETIONS):
             self._deleted_elsewhere = frozenset(elsewhere)
             self._warnings.append(describe_deleted_elsewhere(self._store.title, elsewhere))
-        recordings.write_metadata_archives(pieces)
         if options.chunks:
             self._faults += recordings.storage_faults()
         if recordings.only_there:
@@ -361,6 +379,22 @@ class _BackupRun:
         inventory.write(pieces, with_recordings=bool(options.chunks))
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
+
+    def _survey(
+        self, reader: Reader | None, uploader: PieceUploader, recordings: RecordingBackup, inventory: SessionInventory
+    ) -> None:
+        """Compare every chunk with the destination, look for lost records, and add the metadata archives."""
+
+        def add_archives(piece: bytes) -> None:
+            uploader.add(piece)
+            self._archives[uploader.digests[-1].hex()] = len(piece)
+
+        recordings.survey(inventory.sessions, wanted=bool(self._options.chunks), has_network=self._has_network)
+        self._broken = set() if reader is None else sessions_missing_records(reader).intersection(inventory.sessions)
+        for session in sorted(self._broken):
+            inventory.sessions[session] = b""  # as if open, so that no snapshot with all its records is pruned
+            recordings.faults.add(f"records of session {session.hex()} are lost: restore an earlier snapshot")
+        recordings.write_metadata_archives(PieceWriter(add_archives))
 
     def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: ProgressCallback) -> int:
         """Upload the missing records and recordings, and return the number of bytes stored."""
@@ -414,16 +448,30 @@ class _BackupRun:
                 f"damaged or unknown data at {self._store.title} may hold deleted sessions: "
                 f"{self._eraser.obstacle} removes it"
             )
+        if versioned := self._eraser.in_old_versions:
+            self._warnings.append(
+                f"{format_count(len(versioned), 'deleted session')} may stay at {self._store.title} "
+                f"until {UNTIL_EXPIRED}"
+            )
         if held := self._eraser.held:
             self._warnings.append(
                 f"{format_count(len(held), 'deleted session')} will stay at {self._store.title} while another machine "
                 "has a legal hold"
             )
-        elif count := sum(1 for _ in recordings.of_deleted_sessions()):
+        elif count := recordings.count_deleted():
             self._warnings.append(
                 f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._store.title} until a backup "
                 "may delete"
             )
+
+    def _with_same_file_problems(self) -> set[str]:
+        """Record and return the snapshots that lack the same files as the newest. They can repair nothing."""
+        problems = self._series.piece(ascii(self._file_problems).encode()).hex()
+        note = self._known.read_note("file-problems")
+        *older, newest = self._catalog.names()
+        names = {newest, *set(older).intersection(note if note[:1] == [problems] else ())}
+        self._known.save_note("file-problems", [problems, *sorted(names)])
+        return names
 
     def _remove(
         self, pruner: Pruner, covered: set[str], pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
@@ -438,16 +486,18 @@ class _BackupRun:
             if name in written and snapshot.series == series
         }
         expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
-        if not self._lacks_files:
-            pruner.remove_snapshots(sorted(expired & covered))
+        if self._file_problems:
+            expired &= self._with_same_file_problems()
+        pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
-        self._eraser.erase(recordings.stored)
-        if isinstance(self._store, DirectoryObjectStore):
+        self._eraser.erase(recordings.stored if recordings.may_hold_deleted or self._eraser.is_pending else {})
+        # An interrupted run leaves no cached listing.
+        if isinstance(self._store, DirectoryObjectStore) and not self._is_listing_cached:
             self._store.remove_leftovers(series.name)
         for former in list(recordings.stored)[1:]:
             names = {name for name in catalog.names(former) if name in catalog.readable}
             self._retired.discard(former.name)
-            if self._eraser.held or self._lacks_files:  # their only copies may be under this key
+            if self._eraser.held or self._file_problems:  # their only copies may be under this key
                 continue
             if names <= covered & written and pruner.retire(former, recordings, with_vault=has_vault):
                 self._retired.add(former.name)

@@ -22,8 +22,9 @@ from node.backup.receipts import write_receipt
 from node.console import format_count
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.objectstore.backends import ObjectStore, warnings_of
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError
+from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import BackupReceipt, load_receipt, unrecorded_backup_time, withdraw_sessions
 from node.sessions.deletions.queries import DELETIONS
@@ -186,6 +187,8 @@ def _erase(
     if eraser.obstacle:
         until = f"you run {eraser.obstacle} and back up there"
         return replace(before, reason="damaged or unknown data there cannot be rewritten", until=until)
-    if warnings_of(store):
-        return replace(before, reason="the bucket has versioning", until="its noncurrent versions expire")
+    if eraser.in_old_versions:
+        return replace(
+            before, remaining=eraser.in_old_versions, reason="the bucket has versioning", until=UNTIL_EXPIRED
+        )
     return DestinationErasure(before.destination)

@@ -13,6 +13,7 @@ from consensus.records import unpack
 from node.backup.contents import PieceWriter, file_key
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
+from node.backup.destinations.surveys import SAVED_FROM_CHUNKS, SavedSurvey
 from node.backup.destinations.workers import as_finished
 from node.backup.paths import BackupPaths
 from node.console import format_count
@@ -91,6 +92,30 @@ class RecordingBackup:
         self.faults = FaultReport()
         self.incomplete = set[bytes]()
         """Sessions with a chunk that the destination does not hold."""
+        self._saved: SavedSurvey | None = None
+        self._has_unrecorded = False
+
+    def reuse(self, saved: SavedSurvey) -> None:
+        """Take over the result of an earlier run with the same inputs, instead of calling `survey`."""
+        self._saved = saved
+        self.present = saved.present
+        self.only_there = saved.only_there
+        self.pending_bytes = saved.left_out
+        self.incomplete = set(map(bytes.fromhex, saved.incomplete))
+
+    def reusable(self, archives: dict[str, int], *, wanted: bool) -> SavedSurvey | None:
+        """Return what `survey` would find after this run, unless that is cheap or there is still something to do."""
+        is_settled = not (self.faults.count or self._has_unrecorded or (wanted and self.incomplete))
+        if self._saved or not is_settled or len(self._chunk_files) < SAVED_FROM_CHUNKS:
+            return None
+        incomplete = sorted(session.hex() for session in self.incomplete)
+        left_out = 0 if wanted else self.pending_bytes
+        return SavedSurvey(self.present, self.only_there, left_out, incomplete, self.count_deleted(), archives)
+
+    @property
+    def may_hold_deleted(self) -> bool:
+        """False if an earlier run has shown that no chunk of a deleted session is stored."""
+        return self._saved is None or self._saved.deleted_chunks > 0
 
     def _chunks(self, sessions: Iterable[bytes] | None = None) -> Iterator[tuple[bytes, Chunk | None]]:
         """Yield the chunks of all or some sessions; None stands for a damaged record."""
@@ -208,7 +233,7 @@ class RecordingBackup:
         if folder.is_symlink() and not folder.exists():
             return [f"the recordings in {folder} link to {folder.readlink()}, which does not exist: mount its disk"]
         try:
-            count = sum(map(self._is_unrecorded_chunk, ChunkFiles(folder).digests()))
+            count = 0 if self._saved else sum(map(self._is_unrecorded_chunk, ChunkFiles(folder).digests()))
         except OSError as error:
             return [f"the recordings in {folder} cannot be listed: {reason(error)}"]
         if not count:
@@ -222,16 +247,18 @@ class RecordingBackup:
         from node.sessions.storage.orphans import describe  # it imports trio, which most backups do not need
 
         stray = describe(self._files, file)
+        self._has_unrecorded |= stray is not None and stray.session is not None  # a fault once its recorder has died
         if stray is None or stray.session is None or is_recording(self._journals.of(stray.session)):
             return False
         return not (self._reader and self._reader.get("files", (file,)) is not None)  # its recorder may just have ended
 
-    def of_deleted_sessions(self) -> Iterator[tuple[SnapshotSeries, Digest]]:
-        """Yield the stored chunks whose sessions have a signed deletion and no legal hold."""
-        for _, chunk in self._chunks(sorted(self._deleted)):
-            for series, table in self.stored.items():
-                if chunk is not None and series.chunk_id(chunk.file) in table:
-                    yield series, chunk.file
+    def count_deleted(self) -> int:
+        """Return the number of stored chunks whose sessions have a signed deletion and no legal hold."""
+        return sum(
+            chunk is not None and series.chunk_id(chunk.file) in table
+            for _, chunk in self._chunks(sorted(self._deleted) if self.may_hold_deleted else ())
+            for series, table in self.stored.items()
+        )
 
     def stored_under(self, series: SnapshotSeries) -> Iterator[Chunk]:
         """Yield this node's chunks that are backed up under one master key, except those of deleted sessions."""

@@ -132,6 +132,10 @@ class Bucket:
             if self._request("DELETE", name, check_empty).headers.get("x-amz-delete-marker", "").lower() == "true":
                 self._leaves_delete_markers = True
 
+    def has_versioning(self) -> bool:
+        """Return True if the server's answers show that versioning is enabled or suspended."""
+        return self._leaves_delete_markers or bool(self._versioning)
+
     def may_keep_versions(self) -> bool:
         """Return False if the server says that the bucket never had versioning."""
         return self._leaves_delete_markers or self._versioning != ""
@@ -146,9 +150,9 @@ class Bucket:
         with suppress(CommandError):  # many servers lack this call, and many credentials the permission
             if (names := self._list_old_versions(prefix)) is not None:
                 return names
-        if not self._versioning and not self._leaves_delete_markers:
+        if not self.has_versioning():
             self.remove(_ABSENT)  # the answer to a removal needs no further permission
-        return None if self._versioning or self._leaves_delete_markers else set()
+        return None if self.has_versioning() else set()
 
     def _list_old_versions(self, prefix: str) -> set[str] | None:
         query = {"versions": "", "prefix": self._prefix + prefix, "encoding-type": "url"}
@@ -165,7 +169,7 @@ class Bucket:
 
     def warnings(self) -> list[str]:
         """Return warnings about this bucket's configuration."""
-        if not self._versioning and not self._leaves_delete_markers:
+        if not self.has_versioning():
             return []
         stored = " from before the suspension" if self._versioning == "suspended" else ""
         return [

@@ -26,6 +26,8 @@ from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key, 
 PAGE_ROWS: Final = 512
 PAGE_BYTES: Final = 1 << 20
 """A page ends with the row that reaches one of these limits. It takes about a millisecond if the data is in memory."""
+_BATCH_ROWS: Final = 32
+"""Few, because a row can be a whole block."""
 
 
 def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> list[tuple[bytes, bytes]]:
@@ -156,13 +158,16 @@ class Reader:
 
     def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
+        for _, rows in self.snapshot_batches(tables):
+            yield from rows
+
+    def snapshot_batches(self, tables: Sequence[str]) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
+        """Yield the rows of `snapshot_rows` a few at a time, with their table, which is several times as fast."""
         with self._begin() as txn, _translating_errors():
             for table in tables:
-                left = interval(table, (), None, reverse=False)
-                while rows := page(txn, left, None):
-                    self._residency.touched(len(rows))
-                    left = left.beyond(rows[-1][0])
-                    yield from rows
+                for rows in _batches(txn, interval(table, (), None, reverse=False).low):
+                    self._residency.touched(4)  # neighbouring rows share their pages
+                    yield table, rows
 
     def _begin(self) -> "lmdb.Transaction[bytes]":
         try:
@@ -170,6 +175,14 @@ class Reader:
         except lmdb.MapResizedError:
             self._env.set_mapsize(0)  # the writer's map has grown past ours: take over its size
             return self._env.begin()
+
+
+def _batches(txn: "lmdb.Transaction[bytes]", prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yield the rows whose keys have a prefix, until a batch has none."""
+    cursor = txn.cursor()
+    following = cursor.iternext() if cursor.set_range(prefix) else iter(())
+    while rows := [row for row in islice(following, _BATCH_ROWS) if row[0].startswith(prefix)]:
+        yield rows
 
 
 def _key(row: bytes) -> Key:

@@ -16,6 +16,7 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
+from node.backup.deletions.old_versions import find_in_old_versions
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_tombstones, with_records
 from node.backup.destinations.cache import DestinationCache
@@ -73,6 +74,8 @@ class DestinationEraser:
         """Deleted sessions that stay, because another machine has them on legal hold."""
         self.erased = frozenset[SessionId]()
         """The sessions of which nothing but the signed records is left."""
+        self.in_old_versions = frozenset[SessionId]()
+        """The sessions that would be erased, but of which a bucket may have noncurrent versions."""
         self.obstacle = ""
         """The command that removes the data that could not be rewritten, if there is any."""
         self.removed = 0
@@ -89,14 +92,15 @@ class DestinationEraser:
             return
         self._fresh = fresh
         self._state = blake3(b"".join(sorted(deleted))).hexdigest()
-        local = {} if self._reader is None else local_tombstones(self._reader)
-        tombstones = self._rewriter.tombstones
-        tombstones.update({session: self.stored.tombstones.get(session) or local[session] for session in deleted})
         checked = self._checked()
         self._unchecked = [snapshot for name, snapshot in self.catalog.readable.items() if name not in checked]
         self.is_pending = bool(self._unchecked) or not checked
         if append_only:
             self._unchecked = self._unchecked[-COMPARED_MAX:] if deleted - self.stored.tombstones.keys() else []
+        needs_local = self._unchecked or deleted - self.stored.tombstones.keys()
+        local = local_tombstones(self._reader) if self._reader is not None and needs_local else {}
+        tombstones = self._rewriter.tombstones
+        tombstones.update({session: self.stored.tombstones.get(session) or local[session] for session in deleted})
         self._survey(local)
         for generation, series in enumerate(reversed(self.catalog.series)):
             missing = [
@@ -158,7 +162,8 @@ class DestinationEraser:
         if not self._rewriter.tombstones:
             return
         self._locks.confirm()
-        self._remove_chunks(chunks)
+        if chunks:
+            self._remove_chunks(chunks)
         if self.is_pending:  # credentials that may not delete are detected before anything is uploaded
             self._locks.remove_object(f"{self.catalog.series[0].name}/absent")
         is_settled = False
@@ -174,7 +179,9 @@ class DestinationEraser:
             self._sweep(series)
         if self.obstacle:
             return
-        self.erased = frozenset(self._rewriter.tombstones)
+        removed = self._known.possibly_stored(self._rewriter.tombstones)
+        self.in_old_versions = find_in_old_versions(self._store, self.catalog.series, self._known, removed)
+        self.erased = frozenset(self._rewriter.tombstones) - self.in_old_versions
         if not self.held:
             self._remove(self.stored.damaged)  # the snapshots themselves have the deletions now
             self._known.save_note("erased", [self._state, *self.catalog.readable])

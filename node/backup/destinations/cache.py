@@ -23,6 +23,7 @@ from typing import Final, TypedDict
 
 from blake3 import blake3
 
+from consensus.ids import SessionId
 from consensus.records import pack, unpack
 from node.backup.destinations.inventory import fetch_piece
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
@@ -32,6 +33,7 @@ from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
 from node.sessions.backup_destinations import FILE_NAME, Destination, cache_folder, location_of, unlisted_destination
+from node.sessions.backup_receipts import load_receipt
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
 
@@ -184,6 +186,11 @@ class DestinationCache:
         for name in self.cached_snapshots().difference(names):
             with suppress(OSError):
                 self._file(name).unlink()
+
+    def possibly_stored(self, sessions: Iterable[SessionId]) -> frozenset[SessionId]:
+        """Return those of some sessions that the destination's receipt does not rule out."""
+        receipt = load_receipt(self._state, self.key)
+        return frozenset(sessions) if receipt is None else receipt.present.intersection(sessions)
 
     def read_note(self, kind: str) -> list[str]:
         """Return the list of object names that an earlier backup saved under `kind`."""

@@ -1,11 +1,15 @@
 """A compact table of digests: a million chunks take 20 MB, where a dict of their names takes 250 MB."""
 
+import re
+import struct
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
 _KEY_BYTES: Final = 16
 """The prefix of a digest that is stored. All digests here are BLAKE3 hashes, so 128 bits do not collide."""
 _ENTRY_BYTES: Final = _KEY_BYTES + 4
+_ENTRY: Final = re.compile(b".{%d}" % _ENTRY_BYTES, re.DOTALL)
 _SIZE_MAX: Final = (1 << 32) - 1
 
 
@@ -13,9 +17,9 @@ class DigestTable:
     """A mapping from digests to sizes. `entries` is the output of `dump`."""
 
     def __init__(self, entries: bytes | memoryview = b"") -> None:
-        self._buckets = dict[int, bytearray]()
-        for at in range(0, len(entries), _ENTRY_BYTES):
-            self._bucket(entries[at : at + 2]).extend(entries[at : at + _ENTRY_BYTES])
+        self._buckets = defaultdict[int, bytearray](bytearray)
+        for (entry,) in struct.iter_unpack(f"{_ENTRY_BYTES}s", entries):
+            self._buckets[_number(entry)] += entry
 
     def __len__(self) -> int:
         return sum(map(len, self._buckets.values())) // _ENTRY_BYTES
@@ -33,7 +37,7 @@ class DigestTable:
     def put(self, digest: bytes, size: int = 0) -> None:
         """Store a size for a digest, replacing an earlier one."""
         self.discard(digest)
-        self._bucket(digest).extend(digest[:_KEY_BYTES] + min(size, _SIZE_MAX).to_bytes(4, "big"))
+        self._buckets[_number(digest)].extend(digest[:_KEY_BYTES] + min(size, _SIZE_MAX).to_bytes(4, "big"))
 
     def discard(self, digest: bytes) -> None:
         """Remove a digest if it is present."""
@@ -52,8 +56,15 @@ class DigestTable:
         """Serialise the table."""
         return b"".join(self._buckets.values())
 
-    def _bucket(self, digest: bytes | memoryview) -> bytearray:
-        return self._buckets.setdefault(_number(digest), bytearray())
+    def shard(self, first_byte: int) -> list[bytes]:
+        """Return the serialised entries whose digests start with a byte, in no particular order."""
+        numbers = range(first_byte << 6, (first_byte + 1) << 6)
+        return _ENTRY.findall(b"".join([self._buckets.get(number, b"") for number in numbers]))
+
+    def matches_names(self, first_byte: int, names: list[str]) -> bool:
+        """Return whether the digests that start with a byte are exactly these, in hexadecimal."""
+        stored = {entry[:_KEY_BYTES].hex() for entry in self.shard(first_byte)}
+        return stored == {name[: 2 * _KEY_BYTES] for name in names if len(name) == 64}
 
 
 def _number(digest: bytes | memoryview) -> int:

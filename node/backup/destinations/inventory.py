@@ -42,6 +42,12 @@ class SessionInventory:
             session, manifest = entry
             self.sessions[session] = manifest or self.sessions.get(session, b"")
 
+    def observe_records(self, table: str, rows: list[tuple[bytes, bytes]]) -> None:
+        """Add the sessions of a batch of the store's rows."""
+        if table in {"sessions", "manifests"}:
+            for key, value in rows:
+                self.observe(RECORD + key, value)
+
     def merge(self, other: "SessionInventory") -> None:
         """Add the sessions of another inventory."""
         for session, manifest in other.sessions.items():
@@ -78,7 +84,7 @@ def _entry(key: bytes, value: bytes) -> tuple[bytes, bytes] | None:
     if not key.startswith((_SESSIONS, _MANIFESTS)):
         return None
     try:
-        session = decode(key[len(RECORD) :])[1]
+        session = decode(key.removeprefix(_SESSIONS).removeprefix(_MANIFESTS))[0]
     except (ValueError, IndexError) as error:
         raise MalformedError("a session's row has no valid key") from error
     if not isinstance(session, bytes):

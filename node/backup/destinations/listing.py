@@ -1,12 +1,13 @@
-"""Lists the chunks at a destination with little memory, and caches the listing of a large bucket.
+"""Lists the chunks at a destination with little memory, and caches the listing of a large one.
 
-Some servers read every object to list it, and over Tor each thousand names take seconds.
+Some servers read every object to list it, and over Tor each thousand names take seconds. In a directory the
+names are cheap and are compared on every run, but each size takes a system call.
 """
 
+import os
 import secrets
 from collections.abc import Collection, Iterator
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from blake3 import blake3
@@ -22,7 +23,7 @@ from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 CACHED_MS: Final = 7 * DAY_MS
 SMALL_OBJECTS: Final = 1000
 SMALL_BYTES: Final = 500_000_000
-"""A bucket within both bounds is listed on every run, as every directory is."""
+"""A bucket within both bounds is listed on every run, and so is a directory within the first."""
 _SHARD_OBJECTS: Final = 40
 """With more in the first of the 256 shards, there are over 10,000 chunks, and they are listed shard by shard."""
 
@@ -56,15 +57,16 @@ def cached_chunks(
     """Return the chunks that are backed up under one master key (`series`), and when they were listed.
 
     The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches
-    it.
+    it. That of a directory is used for a day, and only if all names match too.
     """
     data = memoryview(known.take_listing())
     check = data[:32]
     body = data[32:]
     listed = Millis(int.from_bytes(body[:8], "big"))
-    if check == _check(series, snapshots, body) and 0 <= now - listed < CACHED_MS:
+    lifetime = DAY_MS if isinstance(store, DirectoryObjectStore) else CACHED_MS
+    if check == _check(series, snapshots, body) and 0 <= now - listed < lifetime:
         table = DigestTable(body[8:])
-        if len(table) and _sample_matches(series, store, table):
+        if len(table) and _sample_matches(series, store, table) and _names_match(series, store, table):
             return listed, table
     return now, list_chunks(series, store)
 
@@ -78,9 +80,8 @@ def cache_chunks(
     table: DigestTable,
 ) -> None:
     """Cache the listing at the end of a successful run, unless listing again is cheap."""
-    if isinstance(store, DirectoryObjectStore):
-        return
-    if len(table) > SMALL_OBJECTS or sum(size for _, size in table.entries()) > SMALL_BYTES:
+    is_bucket = not isinstance(store, DirectoryObjectStore)
+    if len(table) > SMALL_OBJECTS or (is_bucket and sum(size for _, size in table.entries()) > SMALL_BYTES):
         body = listed.to_bytes(8, "big") + table.dump()
         known.save_listing(_check(series, snapshots, body) + body)
 
@@ -91,8 +92,24 @@ def _check(series: SnapshotSeries, snapshots: Collection[str], body: bytes | mem
 
 def _sample_matches(series: SnapshotSeries, store: ObjectStore, table: DigestTable) -> bool:
     """Compare one shard, which reveals a loss of many objects, as by a bucket's lifecycle rule."""
-    shard = next(islice(table.entries(), secrets.randbelow(len(table)), None))[0][0]
+    shard = next(filter(table.shard, secrets.SystemRandom().sample(range(256), 256)))
     stored = DigestTable()
     for name, size in series.objects(store, "chunks", f"{shard:02x}").items():
         stored.put(digest_of(name), size)
-    return all(stored.get(digest) == size for digest, size in table.entries() if digest[0] == shard)
+    return set(table.shard(shard)) <= set(stored.shard(shard))
+
+
+def _names_match(series: SnapshotSeries, store: ObjectStore, table: DigestTable) -> bool:
+    """Return False if a directory has lost or gained a chunk."""
+    if not isinstance(store, DirectoryObjectStore):
+        return True
+    for shard in range(256):
+        try:
+            names = os.listdir(f"{store.root}/{series.prefix('chunks')}{shard:02x}")
+        except FileNotFoundError:
+            names = []
+        except OSError:  # the full listing reports it
+            return False
+        if not table.matches_names(shard, names):
+            return False
+    return True

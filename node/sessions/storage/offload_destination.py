@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.exits import CommandError, reason
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
-from node.objectstore.versions import may_keep_versions
+from node.objectstore.versions import has_versioning, may_keep_versions
 from node.store.chunks.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
 from pipeline import durable
 
@@ -96,6 +96,9 @@ class OffloadDestination:
 
     def remove(self, name: str) -> None:
         self._call(partial(self._store.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
+
+    def has_versioning(self) -> bool:
+        return has_versioning(self._store)
 
     def may_keep_versions(self) -> bool:
         return may_keep_versions(self._store)

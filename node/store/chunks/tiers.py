@@ -103,6 +103,11 @@ class TieredChunks(ChunkFiles):
         self.removal_problem = ""
         """The error for a damaged note that the last `tidy` met."""
 
+    @property
+    def directories(self) -> tuple[Path, Path]:
+        """The directories whose file names determine which chunks exist."""
+        return self._root, self._moved
+
     def _note(self, digest: Digest, suffix: str = "") -> Path:
         text = digest.hex()
         return self._moved / text[:2] / (text + suffix)
