@@ -22,6 +22,7 @@ from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import Coverage, SessionInventory
 from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.destinations.locks import DestinationLocks, LockedError
+from node.backup.destinations.origin import write_origin
 from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.destinations.snapshots import StoredSnapshot
@@ -35,6 +36,7 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.receipts import write_receipt
 from node.backup.recordings import RecordingBackup
+from node.backup.restoring.trial import check_may_back_up
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
@@ -45,6 +47,7 @@ from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewh
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import is_outdated, open_for_reading
 from node.sessions.records import sessions_in, sessions_missing_records
+from node.sessions.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
@@ -197,6 +200,7 @@ class _BackupRun:
         self._deleted = eraser.deleted()
         self._deleted_elsewhere = frozenset[SessionId]()
         self._at = wall_ms()
+        self._may_erase = may_erase_elsewhere(self._paths.state)
         self._broken = set[SessionId]()
         self._file_problems = list[str]()
         """The reasons why an older snapshot may have the only intact copy of a small file."""
@@ -212,6 +216,7 @@ class _BackupRun:
         series = self._series
         store = self._store
         catalog = self._catalog
+        check_may_back_up(self._paths.state, self._eraser, self._known)
         listed, chunks = cached_chunks(series, store, self._known, self._listing_key(), self._at)
         self._is_listing_cached = listed != self._at
         pieces = series.objects(store, "pieces")
@@ -231,7 +236,10 @@ class _BackupRun:
         # Applying a deletion to a snapshot subtracts the session's chunks, so the stored count includes them.
         omitted = recordings.count_chunks(self._deleted_elsewhere)
         name = self._write_snapshot(replace(copy, chunks=copy.chunks + omitted), formers)
-        self._eraser.announce(append_only=self._options.append_only, fresh=name)
+        if self._may_erase:
+            self._eraser.announce(append_only=self._options.append_only, fresh=name)
+        elif is_trial(self._paths.state):
+            self._warnings.append(TRIAL_NOTICE)
         pruner = Pruner(catalog, Coverage(store, inventory, series, copy, inventory_pieces), self._locks)
         self._prune(pruner, name, uploader.stored, recordings, has_vault=has_vault)
         for object_name in pruner.damaged:
@@ -376,6 +384,7 @@ class _BackupRun:
             count = format_count(recordings.only_there, "chunk is", "chunks are")
             self._warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
         count_before = len(uploader.digests)
+        write_origin(pieces, is_trial=is_trial(self._paths.state))
         inventory.write(pieces, with_recordings=bool(options.chunks))
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
@@ -433,7 +442,7 @@ class _BackupRun:
         self._faults += faults
         self._warnings += warnings
         try:
-            if not self._options.append_only:
+            if self._may_erase and not self._options.append_only:
                 self._locks.confirm()
                 self._remove(pruner, covered, pieces, recordings, has_vault=has_vault)
         except DeleteRefusedError as error:

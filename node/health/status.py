@@ -51,6 +51,7 @@ from node.sessions.replicas.replication_status import ReplicationTally, read_tot
 from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sessions.storage.replica_disk import DISK_FAILURE, find_missing_disk
 from node.sessions.storage.tiers import chunks_of
+from node.sessions.trial_restore import TRIAL_NOTICE, is_declared_trial, is_trial
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
@@ -289,6 +290,8 @@ def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
         own = load_backup_status(home.backups, each.key)
         if each.is_automatic(configured) and own.trouble not in {"", account.trouble}:
             failures.append(f"{each.label}: {failure_warning(own, configured) or incomplete_warning(own)}")
+    if is_trial(home.backups):
+        yield Finding("backup.trial" if is_declared_trial(home.backups) else "backup.trial_undecided", TRIAL_NOTICE)
     if any(failures):
         yield Finding("backup.failed", "; ".join(filter(None, failures)))
     ignored = {SCRUB, *(each.key for each in destinations if each.is_retired)}

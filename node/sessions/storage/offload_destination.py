@@ -43,6 +43,8 @@ class OffloadSettings:
     """The local copy of the marker that was written at the destination."""
     position_file: Path
     """The position of the scan for chunks to offload."""
+    may_erase: Callable[[], bool]
+    """Returns False while the data directory is a trial restore."""
 
 
 class OffloadDestination:
