@@ -1,30 +1,64 @@
-"""The handler that starts a backup or a restore test ahead of the daily schedule."""
+"""The handler that starts a backup, a restore test or an erasure ahead of the schedule."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
 from node.backup import calls
-from node.backup.scheduler import ERASE, BackupJob, BackupScheduler
 from node.control.server import ControlServer, Request
-from node.exits import UsageError
+from node.exits import UnavailableError, UsageError
+from node.upkeep.schedule import Job
+
+if TYPE_CHECKING:
+    from node.backup.paths import BackupPaths
+    from node.upkeep.scheduler import UpkeepScheduler
+
+_TESTS: Final = (Job.DRILL, Job.FULL_DRILL)
+_JOBS: Final = (Job.BACKUP, *_TESTS)
 
 
 class BackupApi:
-    """The handler of `backups`."""
+    """The handler of `backups`. `is_enabled` returns whether a destination is in use."""
 
-    def __init__(self, daily: BackupScheduler) -> None:
-        self._daily = daily
+    def __init__(self, paths: "BackupPaths", upkeep: "UpkeepScheduler", is_enabled: Callable[[], bool]) -> None:
+        self._paths = paths
+        self._upkeep = upkeep
+        self._is_enabled = is_enabled
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.BACKUPS, self._backups)
 
     async def _backups(self, request: Request[calls.BackupsArguments]) -> calls.BackupsResult:
-        """Queue the job named by `do`, if any, and return the job that is running."""
-        if request.args.get("do") == ERASE:
-            erasures, _ = await self._daily.erase()
-            return {"doing": self._daily.doing, "erasures": erasures}
-        if not self._daily.is_enabled():
+        """Queue the job named by `do`, if any, and return the job that is running or queued."""
+        wanted = request.args.get("do")
+        if wanted == Job.ERASURE:
+            erasures = await self._erase()
+            return {**self._activity(), "erasures": erasures}
+        if not self._is_enabled():
             raise UsageError("no backup destination is in use: set backup.to, and restart the node if the web UI asks")
-        if wanted := request.args.get("do"):
-            try:
-                self._daily.request(BackupJob(wanted))
-            except ValueError:
-                raise UsageError(f"the argument do must be one of {', '.join(BackupJob)}") from None
-        return {"doing": self._daily.doing}
+        if wanted:
+            if wanted not in _JOBS:
+                raise UsageError(f"the argument do must be one of {', '.join(_JOBS)}")
+            for test in _TESTS:
+                self._upkeep.outcomes.pop(test, None)
+            if wanted == Job.BACKUP or wanted not in self._upkeep.running:  # a running backup may miss a new disk
+                self._upkeep.request(Job(wanted))
+        return self._activity()
+
+    async def _erase(self) -> list[calls.ErasureRow]:
+        if not self._paths.state.exists():  # this node has never made a backup
+            return []
+        outcome = await self._upkeep.run_now(Job.ERASURE)
+        if outcome.problem:
+            raise UnavailableError(f"deleted sessions were not removed from the backups: {outcome.problem}")
+        return list(outcome.result)
+
+    def _activity(self) -> calls.BackupsResult:
+        upkeep = self._upkeep
+        doing = next((job for job in (*upkeep.running, *upkeep.requested) if job in _JOBS), None)
+        result: calls.BackupsResult = {"doing": doing}
+        if doing is not None and (run := upkeep.running.get(doing)) and run.progress[1]:
+            result["progress"] = list(run.progress)
+        for test in _TESTS:
+            if (outcome := upkeep.outcomes.get(test)) and outcome.obstacle:
+                result["test_error"] = outcome.obstacle
+        return result

@@ -11,8 +11,8 @@ class BackupsArguments(TypedDict):
     do: NotRequired[
         Annotated[
             str | None,
-            "`backup`, `drill` for a restore test, or `erase` to remove deleted sessions from all destinations and "
-            "wait for the result. Omit it to only report the running job.",
+            "`backup`, `drill` for a restore test of a sample, `full_drill` for one of everything, or `erase` to "
+            "remove deleted sessions from all destinations and wait for the result. Omit it to only report the job.",
         ]
     ]
 
@@ -30,7 +30,9 @@ class ErasureRow(TypedDict):
 class BackupsResult(TypedDict):
     """The result of `backups`."""
 
-    doing: Annotated[str | None, "The job that is running."]
+    doing: Annotated[str | None, "The job that is running or queued."]
+    progress: NotRequired[Annotated[list[int], "How much of that job is done, and its total, once that is known."]]
+    test_error: NotRequired[Annotated[str, "Why the last requested restore test could not run."]]
     erasures: NotRequired[Annotated[list[ErasureRow], "The result of `erase`."]]
 
 

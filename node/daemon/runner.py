@@ -1,8 +1,8 @@
 """The restart loop around the daemon, and the features that depend on it or outlive a single daemon.
 
-process ── alerts, health monitor
+process ── upkeep, with its alerts and health checks
   └─ store and tor ── reopened if either fails, after a repair, and by `restart` with new settings
-       └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
+       └─ daemon, key calls, chunk offloading ── rebuilt after a failure or a key rotation
 
 Without a network the daemon is a standalone one, and joining a network is a restart. The network stack, the chain
 and the payouts are imported only then.
@@ -21,22 +21,20 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from node.admin_log.signing import keep_signed
-from node.alerts.delivery import ConfiguredAlertSender
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
 from node.backup.paths import BackupPaths
-from node.backup.scheduler import BackupScheduler
 from node.control.declaration import NoFields
-from node.control.server import ControlServer, Request
+from node.control.server import Request
 from node.daemon.features.local_features import SearchFeature
+from node.daemon.features.store_jobs import StoreJobs
 from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.self_repair import SelfRepair
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import UNAVAILABLE, CommandError
 from node.files.failures import reporting_failure
-from node.health.monitor import HealthMonitor
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.joining.founding import FoundingApi
@@ -50,7 +48,8 @@ from node.network_spec.network_file import NetworkTerms, newer, period_start, st
 from node.overlay.machine import Received
 from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
-from node.sessions.deletions.queries import DELETIONS
+from node.sessions.deletions.queries import needs_cleanup
+from node.sessions.deletions.wakeup import wait_for_deletion
 from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import CLEANUP, CLEANUP_FAILED, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
@@ -59,6 +58,9 @@ from node.sessions.storage.tiers import offload_settings
 from node.sharing.policies.policy_file import enclose_saved_policies
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
+from node.upkeep.schedule import Host, Job
+from node.upkeep.scheduler import OwnStore, UpkeepScheduler
+from node.upkeep.state import SessionCounts, count_sessions
 from node.wallet.vault import Secrets
 
 if TYPE_CHECKING:
@@ -84,21 +86,15 @@ async def run_node(
         tasks = SupervisedTasks(nursery, TaskSupervisor(log, home.path))
         reloader = SettingsReloader(home, config, log)
         loop = _RestartLoop(home, reloader, terms, secrets, log, announce, tasks)
-        _start_alerts(home, reloader, secrets, log, tasks)
+        nursery.start_soon(loop.upkeep.run, tasks.supervision)
+        tasks.keep("admin log", partial(keep_signed, home.admin_log, secrets.identity, log))
         await reloader.run(loop.run_with)
         nursery.cancel_scope.cancel()
     log.info("node.stopped")
 
 
-def _start_alerts(
-    home: Home, reloader: SettingsReloader, secrets: Secrets, log: EventLog, tasks: SupervisedTasks
-) -> None:
-    """Start alert delivery, the health monitor and log signing, which keep running while the daemon is down."""
-    node = secrets.identity.public.hex()
-    sender = ConfiguredAlertSender(home, node, reloader.saved, lambda: exit_socks_endpoint(home, reloader.config), log)
-    tasks.keep("alerts", sender.run)
-    tasks.keep("looks", HealthMonitor(home).run)
-    tasks.keep("admin log", partial(keep_signed, home.admin_log, secrets.identity, log))
+def _count_sessions(opened: OpenHome) -> SessionCounts:
+    return {**count_sessions(opened.store.count), "is_deleting": needs_cleanup(opened.store)}
 
 
 class _RestartLoop:
@@ -135,6 +131,14 @@ class _RestartLoop:
         """Gets a deadline when a signal arrives."""
         self._is_ready = False
         self._repair = SelfRepair(home, log, self._supervision, self._pause, lambda: self._shutdown.deadline < math.inf)
+        self.upkeep = UpkeepScheduler(
+            home, Host.DAEMON, self._current_keys, log, lambda: exit_socks_endpoint(home, reloader.config)
+        )
+        self._store: OwnStore
+        """The open store, as upkeep uses it."""
+
+    async def _current_keys(self) -> Secrets:
+        return self._secrets
 
     async def run_with(self, config: Config) -> None:
         """Run with these settings until a signal or a restart, and reopen the store and tor if either fails."""
@@ -164,6 +168,8 @@ class _RestartLoop:
                 run_daemons = await self._open_transport(stack, opened)
                 with reporting_failure(self._home.path, CLEANUP, CLEANUP_FAILED):
                     await self._reclaim(opened)
+            self._store = OwnStore(partial(_count_sessions, opened), self._reloader.has_backups)
+            await stack.enter_async_context(self.upkeep.using(self._store))
             self._shutdown = trio.CancelScope()
             with self._shutdown as scope:
                 async with trio.open_nursery() as nursery:
@@ -206,7 +212,7 @@ class _RestartLoop:
             async with trio.open_nursery() as nursery:
                 await nursery.start(daemon.run)
                 SupervisedTasks(nursery, self._supervision).keep("joining", self._restart_once_joined)
-                await self._serve_until_renewed(daemon, daemon.now, nursery)
+                await self._serve_until_renewed(daemon, nursery)
 
     async def _restart_once_joined(self) -> None:
         while not self._home.network.exists():  # noqa: ASYNC110 - another process writes it
@@ -233,7 +239,7 @@ class _RestartLoop:
                     await self._renew_for_new_revision()
                 nursery.start_soon(self._renew_for_next_books, daemon)
                 nursery.start_soon(self._renew_for_checkpoint, daemon)
-                await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
+                await self._serve_until_renewed(daemon, nursery)
         except* MalformedError:
             if not isinstance(daemon.host.handling, Received):  # no peer may cause a repair
                 self._repair.suspect_row()
@@ -260,32 +266,30 @@ class _RestartLoop:
             self._log.info("payout.switched", period=waiting[0].period)
             self._renewed.set()
 
-    async def _serve_until_renewed(
-        self, daemon: "Daemon | StandaloneDaemon", now: Callable[[], Millis], nursery: trio.Nursery
-    ) -> None:
-        """Run backups, offloading and indexing beside a daemon, and cancel its nursery once it must be replaced."""
+    async def _serve_until_renewed(self, daemon: "Daemon | StandaloneDaemon", nursery: trio.Nursery) -> None:
+        """Run upkeep, offloading and search beside a daemon, and cancel its nursery once it must be replaced."""
         self._on_up(daemon)
         tasks = SupervisedTasks(nursery, self._supervision)
-        self._start_backups(daemon.control, daemon.opened, now, tasks)
+        BackupApi(BackupPaths.of(self._home), self.upkeep, self._reloader.has_backups).register(daemon.control)
+        tasks.keep("upkeep", partial(self._provide_store_jobs, daemon.store_jobs))
         self._start_offloading(daemon.opened, tasks)
         self._search.start(tasks)
         await self._renewed.wait()
         await trio.sleep(ANSWER_S)
         nursery.cancel_scope.cancel()
 
-    def _start_backups(
-        self, control: ControlServer, opened: OpenHome, now: Callable[[], Millis], tasks: SupervisedTasks
-    ) -> None:
-        daily = BackupScheduler(
-            BackupPaths.of(self._home),
-            self._secrets,
-            self._log,
-            now,
-            is_enabled=self._reloader.has_backups,
-        )
-        BackupApi(daily).register(control)
-        tasks.keep("backup", daily.run)
-        tasks.keep("erasure", partial(daily.erase_deleted, partial(opened.store.count, DELETIONS)))
+    async def _provide_store_jobs(self, jobs: StoreJobs) -> None:
+        """Let upkeep use a daemon's components, and tell it of each deletion, until that daemon ends."""
+        self._store.jobs = {Job.RECOVERY: jobs.recover, Job.RETENTION: jobs.expire}
+        self.upkeep.request(Job.RETENTION)  # the daemon may have started with another setting
+        try:
+            while True:
+                await wait_for_deletion()
+                await trio.sleep(ANSWER_S)  # deletions come in series
+                self.upkeep.wake()
+        finally:
+            self._store.jobs = {}
+            await self.upkeep.interrupt(Job.RECOVERY, Job.RETENTION)
 
     def _start_offloading(self, opened: OpenHome, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
@@ -327,7 +331,9 @@ class _RestartLoop:
         daemon.control.register(RELOAD_NETWORK, self._reload_network)
         FoundingApi(self._home, self._secrets.identity).register(daemon.control)
         self._reloader.register(daemon.control)
-        self._search = SearchFeature(daemon.opened, daemon.annotations, daemon.control, self._log)
+        self._search = SearchFeature(
+            daemon.opened, daemon.annotations, daemon.control, partial(self.upkeep.request, Job.INDEX)
+        )
 
     def _on_new_keys(self, secrets: Secrets) -> None:
         self._secrets = secrets

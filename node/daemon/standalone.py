@@ -19,6 +19,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon import local_status
 from node.daemon.features.local_features import register_local_calls
+from node.daemon.features.store_jobs import StoreJobs
 from node.daemon.local_status import RELEASE
 from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
@@ -30,7 +31,6 @@ from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
-from node.sessions.deletions.worker import enforce_retention, finish_deletions
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.open_sessions import OpenSessions
@@ -150,6 +150,8 @@ class StandaloneDaemon:
         self.annotations = Annotations(opened.store, opened.chunks, opened.secrets)
         self._deletions = SessionDeleter(opened.library, self.annotations, wall_ms)
         self._open = OpenSessions(opened.library, wall_ms, self._on_record, log)
+        retention = Retention(self._deletions, lambda: opened.config.retention_s, wall_ms)
+        self.store_jobs = StoreJobs(self._open, self._deletions, retention, log)
         self._held_changed = trio.Event()
         register_local_calls(self.control, opened, self.annotations, wall_ms, self._on_record)
         DeletionApi(self._deletions).register(self.control)
@@ -169,8 +171,7 @@ class StandaloneDaemon:
             tasks = SupervisedTasks(nursery, self._parts)
             tasks.keep("sessions", self._close_abandoned)
             tasks.keep("holds", self._protect_held_chunks)
-            tasks.keep("deletion", self._delete_expired)
-            tasks.keep("erasure", partial(finish_deletions, self._deletions))
+            tasks.keep("deletion", self._finish_deletions)
             self._log.info("node.up", node=self.me, network="none")
             task_status.started()
 
@@ -196,9 +197,8 @@ class StandaloneDaemon:
             await self.annotations.hold()
             await self._held_changed.wait()
 
-    async def _delete_expired(self) -> None:
+    async def _finish_deletions(self) -> None:
         await self._deletions.finish()
-        await enforce_retention(Retention(self._deletions, lambda: self.opened.config.retention_s, wall_ms), self._log)
 
 
 async def _refuse(_request: Request[Any]) -> NoReturn:

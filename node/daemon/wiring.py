@@ -83,7 +83,9 @@ class Daemon(DaemonContext):
         self._features.append(PresenceFeature(self))
         if onion is not None:
             self._features.append(OnionFeature(self, onion))
-        self._features.append(DeletionFeature(self))
+        deletion = DeletionFeature(self)
+        self.store_jobs = deletion.jobs
+        self._features.append(deletion)
         self._features.append(SessionFeature(self))
         if opened.config.web_listen:
             web = WebFeature(self)

@@ -118,6 +118,10 @@ class Home:
     """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
     search_lock = _HomePath("search.lock")
     """The file that is locked while sessions are added to the search index (node/search/indexer)."""
+    upkeep = _HomePath("upkeep")
+    """How the last run of each job of upkeep ended (node/upkeep/state)."""
+    upkeep_lock = _HomePath("upkeep.lock")
+    """The file that is locked by the process that runs upkeep (node/upkeep/hosting)."""
     agreements = _HomePath("agreements")
     """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
     access = _HomePath("access")

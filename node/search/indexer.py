@@ -1,9 +1,4 @@
-"""Adds closed sessions to the search index, newest first. A run can be interrupted at any time, and the next resumes.
-
-The daemon runs it as a process with a low priority, which reads the keys from the file descriptor FD as a plain vault:
-
-    python -P -m node.search.indexer HOME FD
-"""
+"""Adds closed sessions to the search index, newest first. An interrupted run is resumed by the next."""
 
 import json
 import os
@@ -22,7 +17,7 @@ from consensus.errors import LucidError
 from consensus.ids import SessionId
 from node.console import clock
 from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
-from node.files.failures import clear_failure, report_failure
+from node.files.failures import clear_failure, report_failure, reporting_failure
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
 from node.log import EventLog
@@ -385,21 +380,34 @@ class _SessionWriter:
         self._files.write_summary(self._session, self.summary)
 
 
-def main(folder: str, fd: str) -> int:
-    """Index in the background, and return the exit code."""
-    home = Home(Path(folder))
-    secrets = receive_keys(home, fd)
-    share = SHARE_WITHOUT_PRIORITY
+def lower_priority() -> float:
+    """Lower the priority of this process, and return the share of a core that it may use."""
     with suppress(PermissionError):
         os.nice(_NICENESS)
-        share = 1
+        return 1
+    return SHARE_WITHOUT_PRIORITY
+
+
+def update_index(home: Home, secrets: Secrets, cpu_share: float, report: Callable[[str], None]) -> list[str]:
+    """Index in the background, or remove an index that is turned off. Return the reasons to try again."""
     try:
-        problems = trio.run(SearchIndexer(home, secrets, cpu_share=share).run).problems
+        if not home.config().search_index:
+            with reporting_failure(home.path, INDEXING, "the search index is off, but cannot be removed"):
+                home.search.remove_all()
+            return ["the index is not removed"] if home.search.path.exists() else []
+        problems = trio.run(SearchIndexer(home, secrets, report, cpu_share).run).problems
     except CommandError as error:
         problems = [str(error)]
         report_failure(home.path, INDEXING, f"new sessions are not indexed: {error}")
     if problems:
         EventLog().warning("search.incomplete", problems=len(problems), reason=problems[-1], next="retrying in an hour")
+    return problems
+
+
+def main(folder: str, fd: str) -> int:
+    """Index for a daemon of 0.4.0 that has not been restarted since the upgrade, and return the exit code."""
+    home = Home(Path(folder))
+    problems = update_index(home, receive_keys(home, fd), lower_priority(), lambda _line: None)
     return UNAVAILABLE if problems else DONE
 
 

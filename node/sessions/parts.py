@@ -151,6 +151,8 @@ MACHINE_PATHS: Final = (
     *("vault", "vault.tpm", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
     *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since", "failures"),
     "replicas.location",
+    "upkeep",
+    "upkeep.lock",
     "sync",
 )
 """Entries that are no part of a session, and that snapshots leave out. A backup stores the vault separately."""

@@ -9,10 +9,9 @@ from consensus.ids import Millis, SessionId
 from node.backup.destinations.passphrase import replace_passphrase
 from node.control.server import ControlServer
 from node.jobs.api import JobApi
-from node.log import EventLog
 from node.runtime.supervisor import SupervisedTasks
 from node.search.api import SearchApi
-from node.search.scheduler import IndexingScheduler
+from node.search.scheduler import register_index_switch
 from node.sessions.export.playback_api import PlaybackKeyApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
@@ -39,13 +38,13 @@ def register_local_calls(
 class SearchFeature:
     """The search of the owner's sessions."""
 
-    def __init__(self, opened: OpenHome, annotations: Annotations, control: ControlServer, log: EventLog) -> None:
-        self._scheduler = IndexingScheduler(opened, log)
-        self._scheduler.register(control)
-        self._api = SearchApi(opened, annotations, partial(trio.from_thread.run_sync, self._scheduler.wake))
+    def __init__(
+        self, opened: OpenHome, annotations: Annotations, control: ControlServer, start_indexing: Callable[[], None]
+    ) -> None:
+        register_index_switch(control, opened.home, start_indexing)
+        self._api = SearchApi(opened, annotations, partial(trio.from_thread.run_sync, start_indexing))
         self._api.register(control)
 
     def start(self, tasks: SupervisedTasks) -> None:
-        """Start indexing in the background."""
-        tasks.keep("search index", self._scheduler.run)
+        """Start the task that frees the memory of an idle search."""
         tasks.keep("search", self._api.release_when_idle)

@@ -3,6 +3,7 @@
 from node.backup.restoring.record_import import RecordImportApi
 from node.daemon.context import DaemonContext
 from node.daemon.features.local_features import register_local_calls
+from node.daemon.features.store_jobs import StoreJobs
 from node.runtime.supervisor import SupervisedTasks
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
@@ -79,7 +80,8 @@ class DeletionFeature:
         now = context.host.clock.now
         deletions = SessionDeleter(context.opened.library, context.annotations, now)
         retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
-        self._worker = DeletionWorker(context.host, deletions, context.replication, retention, context.log)
+        self._worker = DeletionWorker(context.host, deletions, context.replication, context.log)
+        self.jobs = StoreJobs(context.sessions.open, deletions, retention, context.log, self._worker.wake)
         DeletionApi(deletions, self._worker.wake).register(context.control)
         RecordImportApi(deletions, context.storage.restoration.on_restored).register(context.control)
         context.storage.review.on_retired = self._worker.wake

@@ -57,7 +57,7 @@ class SessionLifecycle:
         self._annotations = annotations
         self._log = log
         self._stirred = trio.Event()
-        self._open = OpenSessions(library, host.clock.now, self.notify_sealed, log)
+        self.open = OpenSessions(library, host.clock.now, self.notify_sealed, log)
         self.listing = SessionProgress(library, replication.copies, replication.copies_wanted)
         self.progress = self.listing.rows
         self._due: dict[SessionId, None] = {}
@@ -67,7 +67,7 @@ class SessionLifecycle:
 
     def notify_sealed(self, session: SessionId) -> None:
         """Handle a newly sealed chunk or the closing of a session."""
-        self._open.watch(session)
+        self.open.watch(session)
         self._replication.notify_sealed(session)
         self.on_sealed(session)
         self._mark_changed(session)
@@ -79,9 +79,9 @@ class SessionLifecycle:
 
     def _resume(self, session: SessionId) -> None:
         """Resume a session of an earlier run that is open or has no published metadata archive."""
-        if session in self._open.unclosable:
+        if session in self.open.unclosable:
             return
-        self._open.resume(session)
+        self.open.resume(session)
         self._due[session] = None
         self._stirred.set()
 
@@ -89,7 +89,7 @@ class SessionLifecycle:
         """Run until cancelled. The host must be running already."""
         await self._annotations.hold()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._open.run)
+            nursery.start_soon(self.open.run)
             nursery.start_soon(self._publish_archives)
 
     async def _publish_archives(self) -> None:
@@ -100,7 +100,7 @@ class SessionLifecycle:
             if any([await self._library.store.get(HOLDS, (session,)) is not None for session in due]):
                 await self._annotations.hold()  # the session may have new chunks
             for session in due:
-                with self._open.logging_damage(session):
+                with self.open.logging_damage(session):
                     if await self._needs_archive(session):
                         await self._publish_archive(session)
             await self._stirred.wait()

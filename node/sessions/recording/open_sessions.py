@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
 
 import trio
 
@@ -13,9 +12,6 @@ from node.log import EventLog
 from node.sessions.library import SessionLibrary, close_one, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import load_one
-
-RECORDER_CHECK_S: Final = 10
-"""The interval between checks for recorders that have died."""
 
 
 class OpenSessions:
@@ -33,6 +29,7 @@ class OpenSessions:
         self._on_records = on_records
         self._log = log
         self._resumed = trio.Event()
+        self._checking = trio.Lock()
         self._open: dict[SessionId, None] = {}
         """The sessions that were open at the last check."""
         self.unclosable = set[SessionId]()
@@ -40,7 +37,10 @@ class OpenSessions:
 
     def watch(self, session: SessionId) -> None:
         """Include a session in the checks until it is closed."""
-        self._open[session] = None
+        if self._library.store.peek("manifests", (session,)) is None:
+            self._open[session] = None
+        else:
+            self._open.pop(session, None)
 
     def resume(self, session: SessionId) -> None:
         """Check a session of an earlier run now, if it is open."""
@@ -49,9 +49,15 @@ class OpenSessions:
             self._resumed.set()
 
     async def run(self) -> None:
-        """Import spooled records and close abandoned sessions until cancelled."""
+        """Check the sessions of an earlier run as they are resumed, until cancelled."""
         while True:
             self._resumed = trio.Event()
+            await self.check()
+            await self._resumed.wait()
+
+    async def check(self) -> None:
+        """Import spooled records, and close abandoned sessions."""
+        async with self._checking:
             for session in await import_spools(self._library.journals, self._library.store):
                 self.watch(session)
                 self._on_records(session)
@@ -61,8 +67,6 @@ class OpenSessions:
                 elif not is_recording(self._library.journals.of(session)):
                     with self.logging_damage(session):
                         await self._close(session)
-            with trio.move_on_after(RECORDER_CHECK_S):
-                await self._resumed.wait()
 
     @contextmanager
     def logging_damage(self, session: SessionId) -> Iterator[None]:

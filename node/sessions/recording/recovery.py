@@ -128,9 +128,14 @@ async def apply_retention(home: Home, secrets: Secrets) -> Cleanup | None:
     if config.retention_s and has_store(home.store):
         with explained_failures(), suppress(StoreBusyError):
             async with open_for_writing(home, config, secrets) as opened:
-                deleted, due = await _apply_retention(opened)
-                return Cleanup((), opened.restored, (), (), deleted, due, config.retention)
+                return await expire_sessions(opened)
     return None
+
+
+async def expire_sessions(opened: OpenHome) -> Cleanup:
+    """Apply the retention period in an open data directory."""
+    deleted, due = await _apply_retention(opened)
+    return Cleanup((), opened.restored, (), (), deleted, due, opened.config.retention)
 
 
 async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[SessionId]]:

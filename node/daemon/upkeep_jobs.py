@@ -1,0 +1,214 @@
+"""The jobs of upkeep as plain functions, and the child process that runs one. It reads the keys from FD:
+
+    python -P -m node.daemon.upkeep_jobs HOME JOB [FD]
+
+Each job imports its feature itself, so that a process loads only what it runs.
+"""
+
+import gc
+import json
+import math
+import sys
+import time
+from collections.abc import Callable, Collection
+from contextlib import closing
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from consensus.ids import Millis
+from node.exits import CommandError
+from node.home.data_directory import Home
+from node.log import EventLog
+from node.runtime.entrypoint import explain
+from node.upkeep.hosting import HostLock
+from node.upkeep.schedule import RULES, Host, Job, Outcome, due_jobs
+from node.upkeep.state import count_sessions, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
+from pipeline.clock import wall_ms
+from pipeline.programs import enter
+
+if TYPE_CHECKING:
+    from node.wallet.vault import Secrets
+
+
+@dataclass(frozen=True, slots=True)
+class JobContext:
+    """What a job works with."""
+
+    home: Home
+    keys: Callable[[], "Secrets"]
+    now: Callable[[], Millis] = wall_ms
+    progress: Callable[[int, int], None] = lambda _done, _total: None
+    cpu_share: float = 1
+
+
+def _survey(context: JobContext) -> Outcome:
+    """Count the sessions for a host that cannot: a recorder opens the store itself, and a listener stays small."""
+    from node.sessions.read_home import open_for_reading
+
+    with open_for_reading(context.home.records) as reader:
+        return Outcome(result=count_sessions(reader.count))
+
+
+def _change_store(context: JobContext, *, closes_sessions: bool) -> Outcome:
+    import trio
+
+    from node.sessions.deletions.worker import log_retention
+    from node.sessions.open_home import open_for_writing
+    from node.sessions.recording import recovery
+    from node.sessions.recording.failures import explained_failures
+    from node.store import StoreBusyError
+
+    home, log = context.home, EventLog()
+
+    def report(done: recovery.Cleanup) -> None:
+        for session in done.closed:
+            log.warning("session.interrupted", session=session)
+        log_retention(log, done.deleted, done.due)
+
+    async def change() -> None:
+        async with open_for_writing(home, home.config(), context.keys()) as opened:
+            if closes_sessions:
+                await recovery.clean_up(opened, lambda _manifest: None, report)
+            else:
+                report(await recovery.expire_sessions(opened))
+
+    with explained_failures():
+        try:
+            trio.run(change)
+        except StoreBusyError as error:
+            return Outcome(waiting={"store": str(error)})
+    return Outcome()
+
+
+def _request_timestamps(context: JobContext) -> Outcome:
+    import trio
+
+    from node.sessions.timestamps.requests import request_timestamps
+
+    result = trio.run(request_timestamps, context.home, None, lambda received: context.progress(received, 0))
+    return Outcome(waiting={url: f"{url}: {result.failures.get(url, 'no response')}" for url in result.waiting})
+
+
+def _back_up(context: JobContext) -> Outcome:
+    from node.backup.scheduler import back_up_job
+    from node.lost_files import BACKUP_CHECKS
+
+    return back_up_job(context.home, context.keys(), context.progress, BACKUP_CHECKS)
+
+
+def _erase(context: JobContext) -> Outcome:
+    from node.backup.scheduler import erasure_job
+
+    return erasure_job(context.home, context.keys())
+
+
+def _check_backups(job: Job, context: JobContext) -> Outcome:
+    from node.backup.scheduler import check_job
+    from node.lost_files import BACKUP_CHECKS
+
+    return check_job(context.home, context.keys(), job, context.now(), context.progress, BACKUP_CHECKS)
+
+
+def _index(context: JobContext) -> Outcome:
+    from node.search.indexer import update_index
+
+    problems = update_index(context.home, context.keys(), context.cpu_share, lambda _line: context.progress(0, 0))
+    return Outcome(waiting={"index": problems[-1]} if problems else {})
+
+
+def _check_health(context: JobContext) -> Outcome:
+    from node.files.failures import clear_failure
+    from node.health.monitor import check_once
+
+    check_once(context.home, context.now())
+    clear_failure(context.home.path, "health")
+    return Outcome()
+
+
+JOBS: Final[dict[Job, Callable[[JobContext], Outcome]]] = {
+    Job.SURVEY: _survey,
+    Job.RECOVERY: partial(_change_store, closes_sessions=True),
+    Job.RETENTION: partial(_change_store, closes_sessions=False),
+    Job.TIMESTAMPS: _request_timestamps,
+    Job.BACKUP: _back_up,
+    Job.ERASURE: _erase,
+    **{job: partial(_check_backups, job) for job in (Job.DRILL, Job.FULL_DRILL, Job.READ_BACK)},
+    Job.INDEX: _index,
+    Job.HEALTH: _check_health,
+}
+
+
+def run_pass(
+    home: Home, secrets: "Secrets", host: Host, now: Callable[[], Millis] = wall_ms, skip: Collection[Job] = ()
+) -> dict[Job, Outcome]:
+    """Run each due job once in this process, unless another is the host. The store must not be open in it."""
+    from node.backup.checks.due import find_destinations
+    from node.upkeep.triggers import read_triggers
+
+    context = JobContext(home, lambda: secrets, now)
+    outcomes = dict[Job, Outcome]()
+    with closing(HostLock(home, host)) as lock:
+        if not lock.claim():
+            return outcomes
+        state, config = load_upkeep(home), home.config()
+        for job in RULES:
+            if job is Job.SURVEY or job in skip:
+                continue
+            state["sessions"] = _attempt(Job.SURVEY, context).result or state["sessions"]
+            triggers = read_triggers(home, config, state["sessions"], find_destinations(home.backups, config, now()))
+            triggers.pop(Job.SURVEY, None)
+            forget_other_jobs(state, triggers)
+            if job in due_jobs(state["jobs"], triggers, host, now()):
+                note_start(state, job, now())
+                save_upkeep(home, state)
+                outcomes[job] = _attempt(job, context)
+                note_end(home, state, job, triggers[job], outcomes[job], now())
+        save_upkeep(home, state)
+    return outcomes
+
+
+def _attempt(job: Job, context: JobContext) -> Outcome:
+    try:
+        return JOBS[job](context)
+    except (CommandError, OSError) as error:
+        return Outcome(explain(error, [context.home.path])[0] or repr(error))
+
+
+def main(folder: str, name: str, fd: str = "") -> None:
+    """Run one job, and print its progress and outcome."""
+    home, job = Home(Path(folder)), Job(name)
+    printed = -math.inf
+
+    def keys() -> "Secrets":
+        from node.wallet.child_keys import receive_keys
+
+        return receive_keys(home, fd)
+
+    def progress(done: int, total: int) -> None:
+        nonlocal printed
+        if time.monotonic() - printed >= 1:
+            printed = time.monotonic()
+            _print([done, total])
+
+    share = 1.0
+    if job is Job.INDEX:
+        from node.search.indexer import lower_priority
+
+        share = lower_priority()
+    try:
+        outcome = _attempt(job, JobContext(home, keys, wall_ms, progress, share))
+    except Exception as error:
+        outcome = Outcome(explain(error, [home.path])[0] or repr(error))
+    _print(asdict(outcome))
+    gc.freeze()  # collecting the modules at exit would take a quarter of a short job's CPU time
+
+
+def _print(message: object) -> None:
+    sys.stdout.write(json.dumps(message) + "\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    enter(main, *sys.argv[1:])

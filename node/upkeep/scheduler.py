@@ -1,0 +1,305 @@
+"""The scheduler: while its process is the host, it starts the jobs that are due and delivers the alerts."""
+
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from copy import deepcopy
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import trio
+
+from consensus.backoff import doubled
+from node.alerts.delivery import ConfiguredAlertSender
+from node.backup.checks.due import Destinations, find_destinations
+from node.console import span
+from node.exits import CommandError
+from node.files.failures import clear_failure, report_failure
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsFollower
+from node.log import EventLog
+from node.net.endpoints import Endpoint
+from node.net.nursery import bare_nursery
+from node.runtime.entrypoint import explain
+from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
+from node.transport_setup import open_exit_socks
+from node.upkeep.hosting import HostLock
+from node.upkeep.job_process import run_in_child
+from node.upkeep.schedule import RULES, Host, Job, Outcome, due_jobs
+from node.upkeep.state import SessionCounts, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
+from node.upkeep.triggers import INDEX_OFF, read_triggers
+from node.wallet.passphrases import public_node_id
+from node.wallet.vault import Secrets
+from pipeline.clock import wall_ms
+
+POLL_S: Final = {Host.DAEMON: 5.0, Host.ACCESS: 20.0, Host.LOGIN: 20.0}
+DISK_POLL_S: Final = 40.0
+FIRST_CHECK_S: Final = 300.0
+"""The delay of the first health check, in which tor connects and the other jobs catch up."""
+STAMPING_S: Final = 60.0
+"""How long missing timestamps are left to the recorder, which requests them itself after sealing."""
+_KEYLESS: Final = frozenset({Job.SURVEY, Job.TIMESTAMPS, Job.HEALTH})
+_DISKS: Final = "upkeep-disks"
+
+
+@dataclass(slots=True)
+class OwnStore:
+    """The store of a daemon. No child can write to it, so the jobs that do run in the daemon itself."""
+
+    count: Callable[[], SessionCounts]
+    may_back_up: Callable[[], bool]
+    jobs: Mapping[Job, Callable[[], Awaitable[Outcome]]] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class JobRun:
+    """A job that is running."""
+
+    trigger: str
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    ended: trio.Event = field(default_factory=trio.Event)
+    progress: tuple[int, int] = (0, 0)
+
+
+class UpkeepScheduler:
+    """The scheduler of one process.
+
+    `keys` returns the current keys, or raises CommandError. `socks` returns the SOCKS port of the host's tor for the
+    alerts. Without it, a tor is started whenever they need one.
+    """
+
+    def __init__(
+        self,
+        home: Home,
+        host: Host,
+        keys: Callable[[], Awaitable[Secrets]],
+        log: EventLog,
+        socks: Callable[[], Endpoint] | None = None,
+        now: Callable[[], int] = wall_ms,
+    ) -> None:
+        self._home = home
+        self._host = host
+        self._keys = keys
+        self._log = log
+        self._socks = socks
+        self._now = now
+        self._settings = SettingsFollower(home, Config())
+        self._state = load_upkeep(home)
+        self._store: OwnStore | None = None
+        self._destinations: Destinations | None = None
+        self._not_before = dict[Job, float]()
+        self._is_host = False
+        self._woken = trio.Event()
+        self._polled = trio.Event()
+        self._disks_changed = trio.Event()
+        self.requested = list[Job]()
+        self.running = dict[Job, JobRun]()
+        self.outcomes = dict[Job, Outcome]()
+        """How each job last ended in this process."""
+
+    def wake(self) -> None:
+        """Look for due jobs and pending alerts now."""
+        self._woken.set()
+
+    def request(self, job: Job) -> None:
+        """Run a job as soon as its lane is free, whether or not it is due."""
+        if job not in self.requested:
+            self.requested.append(job)
+        self.wake()
+
+    async def complete(self, job: Job) -> None:
+        """Request a job and wait for its end, unless another process is the host."""
+        self.request(job)
+        while self._is_host and (job in self.requested or job in self.running):
+            await self._polled.wait()
+
+    @asynccontextmanager
+    async def using(self, store: OwnStore) -> AsyncIterator[None]:
+        """Let a daemon's jobs run during the block. Outside it, only the health check runs."""
+        self._store = store
+        self.wake()
+        try:
+            yield
+        finally:
+            self._store = None
+            await self.interrupt(*(job for job in Job if job is not Job.HEALTH))
+
+    async def interrupt(self, *jobs: Job) -> None:
+        """End the current runs of these jobs, which stay due."""
+        runs = [self.running[job] for job in jobs if job in self.running]
+        for run in runs:
+            run.scope.cancel()
+        with trio.CancelScope(shield=True):
+            for run in runs:
+                await run.ended.wait()
+
+    async def run(self, supervisor: TaskSupervisor | None = None) -> None:
+        """Run upkeep whenever it is this process's turn, until cancelled. No failure reaches the caller."""
+        supervisor = supervisor or TaskSupervisor(self._log, self._home.path)
+        while True:
+            await supervisor.supervise("upkeep", partial(self._take_turn, supervisor))
+
+    async def _take_turn(self, supervisor: TaskSupervisor) -> None:
+        with closing(HostLock(self._home, self._host)) as lock:
+            while not lock.claim():  # noqa: ASYNC110 - another process has it
+                await trio.sleep(1 if self._host is Host.DAEMON else POLL_S[self._host])
+            self._log.info("upkeep.started", host=self._host.value)
+            self._state = load_upkeep(self._home)
+            self._destinations = None
+            self._not_before[Job.HEALTH] = trio.current_time() + FIRST_CHECK_S
+            self._is_host = True
+            try:
+                async with bare_nursery() as nursery:
+                    tasks = SupervisedTasks(nursery, supervisor)
+                    tasks.keep("alerts", self._deliver_alerts)
+                    tasks.keep("backup disks", self._watch_disks)
+                    await supervisor.supervise("upkeep", partial(self._schedule, lock, nursery))
+                    nursery.cancel_scope.cancel()
+            finally:
+                self._is_host = False
+                self._polled.set()
+            self._log.info("upkeep.handed_over")
+
+    async def _schedule(self, lock: HostLock, nursery: trio.Nursery) -> None:
+        saved = deepcopy(self._state)
+        while lock.claim():
+            self._woken = trio.Event()
+            self._polled.set()
+            self._polled = trio.Event()
+            self._start_due_jobs(nursery)
+            if self._state != saved:
+                saved = deepcopy(self._state)
+                await trio.to_thread.run_sync(save_upkeep, self._home, saved)
+            with trio.move_on_after(POLL_S[self._host]):
+                await self._woken.wait()
+
+    def _start_due_jobs(self, nursery: trio.Nursery) -> None:
+        triggers = self._triggers()
+        if triggers.get(Job.INDEX) == INDEX_OFF and (run := self.running.get(Job.INDEX)) and run.trigger != INDEX_OFF:
+            run.scope.cancel()
+        due = due_jobs(self._state["jobs"], triggers, self._host, self._now())
+        if Job.TIMESTAMPS in due:
+            self._not_before.setdefault(Job.TIMESTAMPS, trio.current_time() + STAMPING_S)
+        else:
+            self._not_before.pop(Job.TIMESTAMPS, None)
+        for job in (*self.requested, *due):
+            if self._may_start(job):
+                with suppress(ValueError):
+                    self.requested.remove(job)
+                note_start(self._state, job, self._now())
+                self.running[job] = JobRun(triggers.get(job, ""))
+                nursery.start_soon(self._run_and_note, job)
+
+    def _triggers(self) -> dict[Job, str]:
+        if self._store is not None:
+            try:
+                self._state["sessions"] = self._store.count()
+            except Exception as error:  # the health check must still run, to report the store
+                self._log.error("upkeep.failed", job=Job.SURVEY.value, reason=repr(error))
+        config = self._settings.current()
+        triggers = read_triggers(self._home, config, self._state["sessions"], self._destinations or Destinations())
+        if self._host is Host.DAEMON:
+            triggers.pop(Job.SURVEY, None)
+        if self._destinations is not None:
+            forget_other_jobs(self._state, {*triggers, *self.running})
+        return triggers
+
+    def _may_start(self, job: Job) -> bool:
+        lane = RULES[job].lane
+        if any(RULES[other].lane == lane for other in self.running):
+            return False
+        if trio.current_time() < self._not_before.get(job, -math.inf):
+            return False
+        if lane == "backup" and self._destinations is None:
+            return False
+        if self._host is not Host.DAEMON or job is Job.HEALTH:
+            return True
+        if self._store is None or (lane == "store" and job not in self._store.jobs):
+            return False
+        return job not in {Job.BACKUP, Job.READ_BACK} or self._store.may_back_up()
+
+    async def _run_and_note(self, job: Job) -> None:
+        run = self.running[job]
+        try:
+            with run.scope:
+                await trio.lowlevel.checkpoint_if_cancelled()
+                outcome = self.outcomes[job] = await self.run_now(job, run)
+                note_end(self._home, self._state, job, run.trigger, outcome, self._now())
+                if outcome.problem:
+                    self._log.warning("upkeep.failed", job=job.value, reason=outcome.problem)
+                if RULES[job].lane == "backup":
+                    self._disks_changed.set()
+        finally:
+            del self.running[job]
+            run.ended.set()
+            self.wake()
+
+    async def run_now(self, job: Job, run: JobRun | None = None) -> Outcome:
+        """Run a job without waiting for its lane, and end it if it hangs."""
+        last = self._state["jobs"].get(job)
+        failures = max(0, last["retries"]) if last and last["problem"] else 0
+        silence_s = RULES[job].silence_s
+        silence_s = doubled(silence_s, 8 * silence_s, failures)  # it may only be slow
+
+        def on_progress(done: int, total: int) -> None:
+            watchdog.deadline = trio.current_time() + silence_s
+            if run is not None:
+                run.progress = done, total
+
+        with trio.move_on_after(silence_s) as watchdog:
+            try:
+                if self._store is not None and job in self._store.jobs:
+                    return await self._store.jobs[job]()
+                secrets = None if job in _KEYLESS else await self._keys()
+                return await run_in_child(self._home, job, secrets, on_progress)
+            except Exception as error:
+                return Outcome(explain(error, [self._home.path])[0] or repr(error))
+        return Outcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
+
+    async def _watch_disks(self) -> None:
+        """Look for destinations in a thread, because a network file system or a failing disk can hang."""
+        thread = trio.CapacityLimiter(1)
+        while True:
+            self._disks_changed = trio.Event()
+            found, problem = self._destinations or Destinations(), "a disk does not respond: reconnect or unmount it"
+            with trio.move_on_after(DISK_POLL_S):
+                find = partial(find_destinations, self._home.backups, self._settings.current(), self._now())
+                try:
+                    found, problem = await trio.to_thread.run_sync(find, abandon_on_cancel=True, limiter=thread), ""
+                except Exception as error:  # backups must still be tried
+                    problem = explain(error, [self._home.path])[0]
+            if problem:
+                report_failure(self._home.path, _DISKS, f"backup disks cannot be detected: {problem}")
+            else:
+                clear_failure(self._home.path, _DISKS)
+            if found != self._destinations:
+                self._destinations = found
+                self.wake()
+            with trio.move_on_after(DISK_POLL_S):
+                await self._disks_changed.wait()
+
+    async def _deliver_alerts(self) -> None:
+        """Deliver in a thread, so that alerts go out even when no process can be started."""
+        tor = ExitStack()
+        ports = list[Endpoint]()
+
+        def any_socks() -> Endpoint:
+            if not ports:
+                ports.append(tor.enter_context(open_exit_socks(self._home, self._settings.current(), lambda _: None)))
+                tor.callback(ports.clear)
+            return ports[0]
+
+        def flush() -> None:
+            with tor:
+                sender.flush()
+
+        node = public_node_id(self._home) or b""
+        with suppress(CommandError):
+            node = node or (await self._keys()).identity.public
+        sender = ConfiguredAlertSender(self._home, node.hex(), self._settings, self._socks or any_socks, self._log)
+        while True:
+            polled = self._polled
+            await trio.to_thread.run_sync(flush, abandon_on_cancel=True)
+            await polled.wait()
