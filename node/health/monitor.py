@@ -1,21 +1,19 @@
 """The health monitor: runs the checks of `status` and `doctor` every few minutes and alerts on lasting problems.
 
-    python -P -m node.health.monitor HOME [quiet]
+    python -P -m node.health.monitor HOME
 
 It also takes the samples for the charts of the web UI (node/health/history).
 
-With `quiet`, alerts that cannot be written to disk are not sent directly, because that was done recently. The check
-runs in a separate process because the daemon has the store open, and a process cannot open it twice.
+The check runs in a separate process because the daemon has the store open, and a process cannot open it twice.
 
 The anomaly checks read only the newest sessions.
 """
 
 import gc
-import math
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import islice, takewhile
@@ -25,12 +23,10 @@ from urllib.parse import quote, unquote_to_bytes
 
 import trio
 
-from consensus.errors import LucidError
 from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts import Alert, AlertState, Severity, queue_alert
 from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
-from node.alerts.channels import channels_of
 from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
 from node.alerts.state import HealthState, load_health_state, store_health_state
@@ -60,7 +56,6 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
-from node.transport_setup import exit_socks_endpoint
 from node.updates.status import updates
 from pipeline.child import child
 from pipeline.clock import wall_ms
@@ -72,8 +67,6 @@ STALLED_EPOCHS: Final = 6
 WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
 STDERR: Final = 2
-SENT: Final = 10
-"""The exit code of a check whose alerts could not be written to disk but were sent directly."""
 SESSIONS: Final = 1_000
 """The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
 _OPEN: Final = "open "
@@ -150,29 +143,16 @@ class HealthMonitor:
     async def run(self) -> None:
         """Run a check every CHECK_INTERVAL_S seconds until cancelled."""
         command = python_command("node.health.monitor", self._home.path)
-        sent = -math.inf
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
-            quiet = ["quiet"] if trio.current_time() - sent < DAY_MS / 1000 else []
-            async with child([*command, *quiet], stderr=STDERR) as running:
+            async with child(command, stderr=STDERR) as running:
                 status = await running.wait()
-            if status == SENT:
-                sent = trio.current_time()
-            elif status not in {DONE, UNAVAILABLE}:
+            if status not in {DONE, UNAVAILABLE}:
                 raise UnavailableError(f"the health check process failed (exit status {status})")
 
 
-class AlertWriteError(LucidError):
-    """Alerts could not be written to disk, and are lost unless they are sent immediately."""
-
-    def __init__(self, alerts: Sequence[Alert], node: str) -> None:
-        super().__init__(f"the disk is not writable, so {len(alerts)} alerts could not be stored")
-        self.alerts = alerts
-        self.node = node
-
-
 def check_once(home: Home, now: Millis) -> HealthState:
-    """Run the checks once and queue the resulting alerts. Raises CommandError, OSError or AlertWriteError."""
+    """Run the checks once and queue the resulting alerts. Raises CommandError or OSError."""
     before = load_health_state(home)
     status = None
     with suppress(CommandError, OSError):  # for example a damaged store, which its own check reports
@@ -211,7 +191,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
                 alerts.append(Alert(WEEKLY, text, Severity.INFO))
             figures["reported"] = now
     if lost := [alert for alert in alerts if not queue_alert(home, alert)]:
-        raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
+        raise UnavailableError(f"{format_count(len(lost), 'alert')} can be stored neither on the disk nor in memory")
     store_health_state(home, after := HealthState(now, findings, held, figures))
     return after
 
@@ -401,37 +381,19 @@ def check_holds(home: Home) -> Iterator[Finding]:
         )
 
 
-def main(folder: str, quiet: str = "") -> int:
+def main(folder: str) -> int:
     """Run one check and return the exit code."""
     gc.freeze()  # collecting the modules at exit would take a quarter of the check's CPU time
     home = Home(Path(folder))
     log = EventLog()
     try:
         check_once(home, wall_ms())
-    except AlertWriteError as error:
-        return UNAVAILABLE if quiet else _send(home, error, log)
     except (CommandError, OSError) as error:
         log.warning("look.failed", reason=str(error))
         report_failure(home.path, "health", f"the health check failed, so no alerts are raised: {error}")
         return UNAVAILABLE
     clear_failure(home.path, "health")
     return DONE
-
-
-def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
-    """Send alerts that could not be written to disk directly to every channel, and return the exit code."""
-    log.error(
-        "alerts.unkept", alerts=", ".join([alert.alert for alert in lost.alerts]), reason="the disk is not writable"
-    )
-    config = home.config()
-    taken = False
-    for name, channel in channels_of(config, partial(exit_socks_endpoint, home, config)).items():
-        try:
-            channel.send(lost.alerts, lost.node)
-            taken = True
-        except CommandError as error:
-            log.warning("alerts.lost", channel=name, reason=str(error))
-    return SENT if taken else UNAVAILABLE
 
 
 if __name__ == "__main__":

@@ -14,10 +14,9 @@ from node.alerts import AlertState, load_alerts
 from node.alerts.findings import Finding
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, evaluate_rules
 from node.alerts.state import load_health_state
-from node.exits import UNAVAILABLE
 from node.health import monitor
 from node.health.check_system import check_disk_errors
-from node.health.monitor import SENT, check_once, check_uncredited, main
+from node.health.monitor import check_once, check_uncredited
 from node.health.status import protection_status
 from node.home.data_directory import Home
 from tests.node.alerts.receivers import receiver
@@ -81,18 +80,6 @@ def test_damaged_store_alerts_even_when_other_checks_cannot_run(recorded: str, h
     findings = check_once(ours, Millis(now + 2 * MINUTE_MS)).found
     assert "store.damaged" in findings
     assert stored_alerts(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
-
-
-def test_unstorable_alert_is_sent_at_once_and_not_on_every_check(recorded: str, home: Path) -> None:
-    Home(home).alerts.write_bytes(b"")  # the directory cannot be created, as on an unwritable disk
-    for file in (home / "store").glob("*.mdb"):
-        file.write_bytes(b"nonsense" * 4096)
-    with receiver() as there:
-        Home(home).write_settings({"alerts_webhook": f"http://127.0.0.1:{there.port}/"})
-        assert main(str(home)) == SENT
-        assert "StoreDamaged" in there.names()
-        assert main(str(home), "quiet") == UNAVAILABLE
-        assert len(there.posts) == 1
 
 
 def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: Path, typed: Typed) -> None:

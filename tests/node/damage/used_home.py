@@ -126,6 +126,7 @@ def use_standalone(used):
         check_once(home, wall_ms())
         wait_blocking("delivered alert", lambda: any(home.alerts.glob("kept/*.told")))
         assert Thumbnails(home, Recordings(home)).make(bytes.fromhex(used.sessions["held"]))
+    (home.alerts / "shown").write_text('["1-a"]')  # only a desktop creates it
     queue_alert(home, Alert("Test", "a pending alert"))
     (root / "backup").mkdir()
     used.run("backup", "--to", root / "backup", "--init")

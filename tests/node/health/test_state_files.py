@@ -110,7 +110,8 @@ def test_a_failure_that_cannot_be_stored_is_logged(tmp_path, capsys):
     assert not (tmp_path / "unmounted").exists()
 
 
-def test_an_alert_that_cannot_be_stored_or_sent_is_failed_work(home, tmp_path):
+def test_an_alert_that_cannot_be_stored_or_sent_is_failed_work(home, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.alerts.overflow.MEMORY", tmp_path / "absent")
     home.alerts.touch()
     assert not queue_alert(home, Alert("Test", "text"))
     assert list(load_failures(home.path)) == ["alerts.queue"]
