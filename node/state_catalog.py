@@ -45,6 +45,7 @@ from node.sharing.reconnect_grants import GRANT
 from node.store.repair_history import REPAIRS
 from node.transport_setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
+from node.upkeep.state import UPKEEP_STATE
 from node.wallet.eras import VOTING_KEYS
 from node.wallet.passphrases import NODE_ID
 from node.wallet.tpm import TPM_PASSPHRASE
@@ -105,6 +106,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     TRUSTED_BLOCK,
     UNFINISHED_BATCH,
     UPDATE_PREFERENCES,
+    UPKEEP_STATE,
     VOTING_KEYS,
     *WEB_CREDENTIALS.values(),
     WRITTEN_SNAPSHOTS,

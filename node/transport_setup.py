@@ -303,13 +303,16 @@ def exit_socks_endpoint(home: Home, config: Config) -> Endpoint:
 def open_exit_socks(home: Home, config: Config, report: Callable[[str], None]) -> Iterator[Endpoint]:
     """Provide a command with a SOCKS port that can reach hosts outside the Tor network.
 
-    In managed mode a temporary tor is started if no node is running, for example on a machine that has no data
-    directory yet. Raises UsageError or UnavailableError.
+    In managed mode a temporary tor is started if neither a node nor the access service has one, for example on a
+    machine that has no data directory yet. Raises UsageError or UnavailableError.
     """
     ours = exit_socks_endpoint(home, config)
     torrc = read_extra_torrc(home)
     if config.tor_mode != "managed" or trio.run(is_listening, ours):
         yield ours
+        return
+    if trio.run(is_listening, listeners := ManagedTor(home.access_tor.absolute()).socket("outside")):
+        yield listeners
         return
     with TemporaryDirectory(prefix="lucid-") as folder:
         mode = ManagedTor(Path(folder, "tor"), torrc, config.tor_bridges, config.tor_proxy)

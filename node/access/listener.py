@@ -36,6 +36,8 @@ from node.net.serving import BACKLOG
 from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
+from node.upkeep.schedule import Host
+from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets, open_vault
 from pipeline.clock import wall_ms
@@ -68,7 +70,7 @@ class _Keys:
             self._vault = vault
         return self._is_locked
 
-    async def for_visit(self) -> Secrets:
+    async def current(self) -> Secrets:
         if await self.is_locked():
             raise UnavailableError(LOCKED)
         return self.secrets
@@ -159,7 +161,7 @@ async def open_listener(
         desktops = VirtualDesktops(home, outer, hidden)
         async with bare_nursery() as sessions:
             port = listening.socket.getsockname()[1]
-            visits = Visits(home, sessions, desktops, reports, keys.for_visit, port)
+            visits = Visits(home, sessions, desktops, reports, keys.current, port)
             listener = AccessListener(home, keys, reports, desktops, visits, port, now)
             gateway = AccessGateway(listener.sign_in, visits, log)
             await outer.start(gateway.server.run, listening, gateway.serve)
@@ -169,7 +171,7 @@ async def open_listener(
 
 
 async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidden: str = "") -> None:
-    """Wait for devices until SIGTERM or SIGINT. `hidden` is the passphrase's file. Raises CommandError."""
+    """Wait for devices and run upkeep until a signal. `hidden` is the passphrase's file. Raises CommandError."""
     home.check()
     if not home.access_local.exists():
         with editing(home):
@@ -178,9 +180,12 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
     with file_lock(home.access_local, busy=busy), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with bare_nursery() as outer:  # tor outlives the visits, so that guests learn why they end
             async with open_listener(home, passphrase, log, hidden) as listener, bare_nursery() as nursery:
-                publication = Publication(home, listener.port, listener.reports, log, outer)
+                publication = Publication(home, listener.port, log, outer)
                 listener.visits.on_drop = publication.request_probe
                 await nursery.start(_control(home, listener, publication, log).serve)
+                upkeep = UpkeepScheduler(home, Host.ACCESS, listener.keys.current, log)
+                listener.reports.on_alert = listener.visits.on_sealed = upkeep.wake
+                outer.start_soon(upkeep.run)
                 nursery.start_soon(_follow, listener, publication)
                 await anext(signals)
                 nursery.cancel_scope.cancel()

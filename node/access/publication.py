@@ -1,22 +1,16 @@
-"""The listener's tor. It publishes the address, and carries the alerts while no daemon does.
+"""The listener's tor. It publishes the address, and carries the traffic of upkeep while no daemon runs.
 
 It is separate from the node's tor, so the two addresses share neither their guards nor their outages.
 """
 
-from math import inf
 from typing import Final
 
 import trio
 
 from node.access.devices import AccessRecord
-from node.access.reports import AccessReports
-from node.alerts import load_alerts
-from node.alerts.delivery import POLL_S, ConfiguredAlertSender
 from node.command_tor import CommandTor, open_command_tor
-from node.control.client import answers
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.home.settings_file import SettingsFollower
 from node.log import EventLog
 from node.net.http import NoHttp, send_request
 from node.net.nursery import bare_nursery
@@ -36,10 +30,9 @@ FAREWELL_S: Final = 5.0
 class Publication:
     """Keeps the address of the current record published. It leads to the loopback port `port`."""
 
-    def __init__(self, home: Home, port: int, reports: AccessReports, log: EventLog, nursery: trio.Nursery) -> None:
+    def __init__(self, home: Home, port: int, log: EventLog, nursery: trio.Nursery) -> None:
         self._home = home
         self._port = port
-        self._reports = reports
         self._log = log
         self._wanted: OnionService | None = None
         self._changed = trio.Event()
@@ -116,7 +109,6 @@ class Publication:
         tor = await command_tor.start()
         self.tor = await command_tor.connected(lambda _progress: self._note_startup(tor))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._deliver_alerts, command_tor)
             while True:
                 if service := self._wanted:
                     nursery.start_soon(self._announce, tor, service)
@@ -139,21 +131,3 @@ class Publication:
     async def _wait_for_change(self) -> None:
         await self._changed.wait()
         self._changed = trio.Event()
-
-    async def _deliver_alerts(self, command_tor: CommandTor) -> None:
-        """Deliver the pending alerts after each new one, unless a daemon does."""
-        home, socks = self._home, await command_tor.exit_socks()
-        settings = SettingsFollower(home, home.config())
-        sender = ConfiguredAlertSender(home, self._reports.node, settings, lambda: socks, self._log)
-
-        def flush() -> bool:
-            if answers(home.path):
-                return False
-            sender.flush()
-            return bool(load_alerts(home, "json"))
-
-        while True:
-            self._reports.has_alerts = trio.Event()
-            is_pending = await trio.to_thread.run_sync(flush, abandon_on_cancel=True)
-            with trio.move_on_after(POLL_S if is_pending else inf):
-                await self._reports.has_alerts.wait()

@@ -1,5 +1,7 @@
 """What the absent owner learns about unattended access: entries in the administrative log, and alerts."""
 
+from collections.abc import Callable
+
 import trio
 
 from consensus.signing import KeyPair
@@ -14,14 +16,13 @@ from node.log import EventLog
 
 
 class AccessReports:
-    """Reports the events of one listener. `has_alerts` is set whenever an alert has been queued."""
+    """Reports the events of one listener. `on_alert` is called whenever an alert has been queued."""
 
     def __init__(self, home: Home, identity: KeyPair, log: EventLog) -> None:
         self._home = home
         self._admin_log = AdminLog(home.admin_log, identity)
         self._log = log
-        self.node = identity.public.hex()
-        self.has_alerts = trio.Event()
+        self.on_alert: Callable[[], None] = lambda: None
 
     async def failed_attempt(self, device: AccessDevice, failures: int, *, is_alerted: bool) -> None:
         """Report a wrong second factor."""
@@ -57,4 +58,4 @@ class AccessReports:
         self._log.info(action.replace(" ", "."), device=device.name, outcome=outcome, **details)
         await trio.to_thread.run_sync(self._admin_log.try_append, event)
         if alert is not None and await trio.to_thread.run_sync(queue_alert, self._home, alert):
-            self.has_alerts.set()
+            self.on_alert()

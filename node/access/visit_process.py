@@ -1,7 +1,7 @@
 """The process of one visit: it shares a desktop with one device, as an ordinary recorded session.
 
 It sends `{"session": …}` once the session's opening is stored and the device may come in, and ends the session when it
-receives `{"stop": REASON}`.
+receives `{"stop": REASON}`. It sends the first message again once the session is sealed.
 """
 
 import getpass
@@ -21,6 +21,7 @@ with permanent_imports():
     from node.access.devices import AccessDevice, Factor
     from node.access.login_desktop import SESSION_VARIABLES
     from node.access.sandbox import prepare_transfers
+    from node.alerts import Alert, queue_alert
     from node.console import format_time
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
@@ -53,6 +54,10 @@ class _VisitObserver(ShareObserver):
 
     def warn(self, message: str) -> None:
         EventLog().warning("device.visit", warning=message)
+
+    def on_low_space(self, message: str) -> None:
+        self.warn(message)
+        queue_alert(self._home, Alert("VisitSpaceLow", f"visits are refused once they cannot be recorded. {message}"))
 
     def on_start(self, session: SessionId) -> None:  # noqa: ARG002
         self._opened.set()
@@ -137,6 +142,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
             nursery.cancel_scope.cancel()
     if not result.recording.complete:
         raise UnavailableError(f"the recording has ended early: {result.recording.manifest.reason}")
+    await channel.send(session=result.recording.session.hex())
 
 
 if __name__ == "__main__":

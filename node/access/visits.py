@@ -29,6 +29,7 @@ START_S: Final = 45.0
 GOODBYE_S: Final = 10.0
 """How long the connections of an ended visit stay open, for the reason and the guest's last receipt."""
 SEALING_S: Final = 120.0
+_UNSEALED: Final = "so its session will be closed with what it had stored"
 _NO_START: Final = (
     "the desktop did not start in time. GNOME and KDE Plasma may be waiting for consent at the machine: "
     "its owner gives it once, by running `lucid-node share` there"
@@ -125,6 +126,8 @@ class Visits:
         self._closing = ""
         self.on_drop: Callable[[], None] = lambda: None
         """Called when a running visit loses its last connection."""
+        self.on_sealed: Callable[[], None] = lambda: None
+        """Called when the process of a visit has ended."""
 
     @property
     def is_busy(self) -> bool:
@@ -173,6 +176,7 @@ class Visits:
             visit.end(str(error) if visit.session else f"the visit cannot be recorded, so nobody may come in: {error}")
         visit.end("the session has ended at the machine: sign in again")
         self._unsealed.remove(visit)
+        self.on_sealed()
 
     async def _choose_desktop(self, visit: DeviceSession) -> None:
         choice, notice = visit.device.desktop.choice, ""
@@ -237,9 +241,10 @@ class Visits:
             nursery.start_soon(stop_when_ended)
             visit.has_started.set()
             await self._reports.started(visit.device, visit.session, is_virtual=is_virtual)
-            if (message := await channel.receive()) is not None:
-                _checked(message)
+            _checked(await channel.receive() or {"error": f"the recorder has crashed, {_UNSEALED}"})
             nursery.cancel_scope.cancel()
+            return
+        raise UnavailableError(f"the recorder has stopped responding, {_UNSEALED}")
 
 
 def _checked(message: Fields) -> str:

@@ -67,6 +67,7 @@ RULES: Final = (
     ),
     AlertRule("SettingsInvalid", Severity.WARNING, "the settings cannot be used", ("home.invalid",), 15 * MINUTE_MS),
     AlertRule("WorkFails", Severity.WARNING, "background work keeps failing", ("work.failed",), 15 * MINUTE_MS),
+    AlertRule("UpkeepOverdue", Severity.WARNING, "background work is overdue", ("upkeep.overdue",)),
     AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
     AlertRule(
         "RestoreUndecided",

@@ -21,6 +21,7 @@ from node.backup.last_run import (
 from node.console import format_count, shell_word, size
 from node.control.client import answers, has_process
 from node.exits import CommandError, reason
+from node.files.failures import kind_of
 from node.files.state_file import DamageScan, OnDamage
 from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, failed_work, newest_rows, protection_status
@@ -40,6 +41,7 @@ from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind, is_readable
 from node.store.reading import StoreDamagedError, has_store, read_only
 from node.store.repair_history import describe_failing_disk
+from node.upkeep.problems import OVERDUE
 from node.wallet.passphrases import VAULT_FROM_BACKUP
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
@@ -100,6 +102,8 @@ def check_failures(home: Home) -> Iterator[Finding]:
     for activity, message in failed_work(home).items():
         if activity == DISK_FAILURE:
             yield Finding("replicas.disk", message)
+        elif kind_of(activity) == OVERDUE:
+            yield Finding("upkeep.overdue", message)
         else:
             yield Finding("work.failed", message)
 

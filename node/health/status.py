@@ -55,6 +55,7 @@ from node.sessions.trial_restore import TRIAL_NOTICE, is_declared_trial, is_tria
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
+from node.upkeep.problems import upkeep_problems
 from pipeline.clock import wall_ms
 
 OVERDUE_MAX: Final = 200
@@ -360,8 +361,8 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
 
 
 def failed_work(home: Home) -> dict[str, str]:
-    """Return the reported failures, and a missing replica disk that no daemon has reported yet."""
-    failures = load_failures(home.path)
+    """Return the reported failures, those of upkeep, and a missing replica disk that no daemon has reported."""
+    failures = load_failures(home.path) | upkeep_problems(home, wall_ms())
     if DISK_FAILURE not in failures and os.path.exists(home.network) and (problem := find_missing_disk(home)):
         failures[DISK_FAILURE] = problem
     return failures

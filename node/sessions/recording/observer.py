@@ -42,6 +42,10 @@ class RecordObserver:
     def warn(self, message: str) -> None:
         """Receive a problem that does not end the recording."""
 
+    def on_low_space(self, message: str) -> None:
+        """Receive a warning that the disk or the quota will soon be full. By default it goes to `warn`."""
+        self.warn(message)
+
     def on_closed(self, manifest: Manifest) -> None:
         """Receive an earlier session that was interrupted, and has now been closed."""
 

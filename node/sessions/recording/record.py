@@ -197,7 +197,7 @@ class _Recording:
         opening = params.opening
         chunks = LocalSessions.of(self.home).open_chunks_with_quota()
         if shortage := check_space(chunks, source.total):
-            warn(shortage)
+            self.observer.on_low_space(shortage)
         folder = self.home.journals.ensure(opening.session)
         ledger: Ledger = HomeLedger(self.home, opening.session, notify=warn)
         if self.stamper is not None:
@@ -223,7 +223,7 @@ class _Recording:
                     nursery.start_soon(self._stop_after, self.request.duration, source)
                 if self.hosting is not None:
                     nursery.start_soon(host, self.hosting)
-                nursery.start_soon(watch_space, chunks, warn)
+                nursery.start_soon(watch_space, chunks, self.observer.on_low_space)
                 started = partial(self.observer.on_start, opening.session)
                 manifest = await recorder.record(params, SessionStorage(chunks, ledger, folder), source, started)
                 nursery.cancel_scope.cancel()
