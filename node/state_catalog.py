@@ -7,6 +7,8 @@ from node.access.login_desktop import PORTAL_CONSENT
 from node.alerts import ALERT
 from node.alerts.desktop import SHOWN_ALERTS
 from node.alerts.state import HEALTH_STATE
+from node.backup.checks.read_back import READ_TIMES
+from node.backup.checks.results import LAST_CHECK
 from node.backup.destinations.cache import (
     CACHED_SNAPSHOT,
     DESTINATION_ACCESS,
@@ -65,6 +67,8 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     NAMED_DESTINATIONS,
     DESTINATION_STATUS,
     DESTINATION_NOTE,
+    LAST_CHECK,
+    READ_TIMES,
     DUE_PERIODS,
     EXTRA_TORRC,
     FAILED_CHECKS,

@@ -96,6 +96,7 @@ LABELS: Final[Mapping[str, str]] = {
     "backup_days": _("Daily backups to keep"),
     "backup_weeks": _("Weekly backups to keep"),
     "backup_months": _("Monthly backups to keep"),
+    "backup_check_mb_per_day": _("Daily download for checking a bucket, in MB"),
     "alerts_file": _("Write alerts to a file"),
     "alerts_webhook": _("Send alerts to a web address"),
     "alerts_format": _("Format for the web address"),
