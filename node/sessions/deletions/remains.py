@@ -1,11 +1,14 @@
 """What remains of deleted sessions, where, and until when. Finding that out needs no keys."""
 
+import os
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.ids import SessionId
+from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE
 from node.sessions import parts
+from node.sessions.backup_destinations import cache_folder
 from node.sessions.backup_receipts import load_receipts, possible_copies
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
@@ -28,6 +31,8 @@ class Remainder(NamedTuple):
     what: str
     where: str
     until: str
+    versioned: bool = False
+    """Whether a bucket keeps it as noncurrent versions, which only the bucket's owner or its rules can remove."""
 
 
 def find_remains(
@@ -60,6 +65,8 @@ def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator
     for receipt in possible_copies(backup_state, load_receipts(backup_state), sessions):
         if receipt.append_only:
             yield Remainder("append_only", ENCRYPTED_COPY, receipt.label, "until this append-only backup is pruned")
+        elif os.path.exists(cache_folder(backup_state, receipt.key) / f"{VERSIONING_NOTE}.json"):
+            yield Remainder("backup", ENCRYPTED_COPY, receipt.label, f"until {UNTIL_EXPIRED}", versioned=True)
         else:
             yield Remainder(
                 "backup", ENCRYPTED_COPY, receipt.label, "until the node or `lucid-node backup` next reaches it"
@@ -75,13 +82,17 @@ def _kept_parts(has_network: bool) -> Iterator[Remainder]:
 
 def _in_data_directory(local: LocalSessions, sessions: Collection[SessionId]) -> Iterator[Remainder]:
     store = local.records.store
-    offloaded = set(local.open_chunks().awaiting_removal())
+    chunks = local.open_chunks()
+    offloaded = set(chunks.awaiting_removal())
+    expiring = set(chunks.awaiting_expiry())
     with open_for_reading(local.records) as reader:
         is_withheld = reader.get(CATALOG, WITHHELD) is not None
         is_pending = any(reader.get(CATALOG, step) is not None for step in (ERASE_BODIES, ERASE_FILES))
-        records = filter(None, (load(reader, session) for session in (sessions if offloaded else ())))
-        is_offloaded = any(chunk.file in offloaded for kept in records for chunk in kept.chunks)
-    if is_offloaded:
+        records = filter(None, (load(reader, session) for session in (sessions if offloaded or expiring else ())))
+        files = {chunk.file for kept in records for chunk in kept.chunks}
+    if files & expiring:
+        yield Remainder("offloaded", ENCRYPTED_COPY, "store.chunks_to", f"until {UNTIL_EXPIRED}", versioned=True)
+    if files & offloaded:
         yield Remainder("offloaded", ENCRYPTED_COPY, "store.chunks_to", "until the running node can remove it there")
     if is_withheld:
         yield Remainder("withheld", _OLD_TEXT, str(store), f"until the node runs after {REPLACE_COMMAND}")
