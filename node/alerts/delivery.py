@@ -7,8 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from consensus.backoff import RetryDelays
 from consensus.ids import Millis
 from node.alerts import StoredAlert, alert_names, load_alerts, move_alerts_to_disk, prune_alerts, store_alert
@@ -23,14 +21,13 @@ from node.log import EventLog
 from node.net.endpoints import Endpoint
 from pipeline.clock import wall_ms
 
-POLL_S: Final = 5.0
 AT_ONCE_MAX: Final = 100
 PAUSE_S: Final = 15.0
 PAUSE_MOST_S: Final = 6 * 3600.0
 
 
 class AlertSender:
-    """The task that delivers the pending alerts of one data directory."""
+    """Delivers the pending alerts of one data directory."""
 
     def __init__(
         self,
@@ -56,12 +53,6 @@ class AlertSender:
         """The channels whose backoff also holds back new alerts."""
         self._names = list[str]()
         self._has_progress = False
-
-    async def run(self) -> None:
-        """Poll for pending alerts until cancelled."""
-        while True:
-            await trio.to_thread.run_sync(self.flush, abandon_on_cancel=True)
-            await trio.sleep(POLL_S)
 
     def flush(self) -> None:
         """Send the pending alerts to each channel that is not backing off. Blocks."""

@@ -41,6 +41,8 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
             log.warning("backup.destination", reason=warning)
         if run.error:
             log.warning("backup.failed", place=run.location, reason=run.error)
+        elif run.result and run.result.faults:
+            log.warning("backup.incomplete", place=run.location, reason=run.result.faults[0])
         else:
             log.info("backup.made", place=run.location)
     return Outcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})

@@ -1,7 +1,5 @@
 """The health monitor: runs the checks of `status` and `doctor` every few minutes and alerts on lasting problems.
 
-    python -P -m node.health.monitor HOME
-
 It also takes the samples for the charts of the web UI (node/health/history).
 
 The check runs in a separate process because the daemon has the store open, and a process cannot open it twice.
@@ -20,8 +18,6 @@ from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
-
-import trio
 
 from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
@@ -57,16 +53,13 @@ from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
 from node.updates.status import updates
-from pipeline.child import child
 from pipeline.clock import wall_ms
-from pipeline.programs import enter, python_command
+from pipeline.programs import enter
 
-CHECK_INTERVAL_S: Final = 300.0
 OWED_MS: Final = 2 * DAY_MS
 STALLED_EPOCHS: Final = 6
 WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
-STDERR: Final = 2
 SESSIONS: Final = 1_000
 """The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
 _OPEN: Final = "open "
@@ -132,23 +125,6 @@ def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[summari
 
 def _past(one: summaries.Summary) -> PastSession:
     return PastSession(one.started, one.ended or one.started, bool(one.complete))
-
-
-class HealthMonitor:
-    """The task that starts the health check process periodically."""
-
-    def __init__(self, home: Home) -> None:
-        self._home = home
-
-    async def run(self) -> None:
-        """Run a check every CHECK_INTERVAL_S seconds until cancelled."""
-        command = python_command("node.health.monitor", self._home.path)
-        while True:
-            await trio.sleep(CHECK_INTERVAL_S)
-            async with child(command, stderr=STDERR) as running:
-                status = await running.wait()
-            if status not in {DONE, UNAVAILABLE}:
-                raise UnavailableError(f"the health check process failed (exit status {status})")
 
 
 def check_once(home: Home, now: Millis) -> HealthState:
@@ -381,8 +357,8 @@ def check_holds(home: Home) -> Iterator[Finding]:
         )
 
 
-def main(folder: str) -> int:
-    """Run one check and return the exit code."""
+def main(folder: str, _quiet: str = "") -> int:
+    """Run one check for a daemon of 0.4.0 that has not been restarted since the upgrade."""
     gc.freeze()  # collecting the modules at exit would take a quarter of the check's CPU time
     home = Home(Path(folder))
     log = EventLog()

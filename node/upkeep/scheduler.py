@@ -12,6 +12,7 @@ import trio
 
 from consensus.backoff import doubled
 from node.alerts.delivery import ConfiguredAlertSender
+from node.alerts.desktop import DesktopAlerts
 from node.backup.checks.due import Destinations, find_destinations
 from node.console import span
 from node.exits import CommandError
@@ -36,6 +37,8 @@ from pipeline.clock import wall_ms
 
 POLL_S: Final = {Host.DAEMON: 5.0, Host.ACCESS: 20.0, Host.LOGIN: 20.0}
 DISK_POLL_S: Final = 40.0
+HANDOVER_S: Final = 60.0
+"""How long a daemon waits for the previous host. One that is frozen lets go as soon as it continues."""
 FIRST_CHECK_S: Final = 300.0
 """The delay of the first health check, in which tor connects and the other jobs catch up."""
 STAMPING_S: Final = 60.0
@@ -143,8 +146,7 @@ class UpkeepScheduler:
 
     async def _take_turn(self, supervisor: TaskSupervisor) -> None:
         with closing(HostLock(self._home, self._host)) as lock:
-            while not lock.claim():  # noqa: ASYNC110 - another process has it
-                await trio.sleep(1 if self._host is Host.DAEMON else POLL_S[self._host])
+            await self._wait_for_turn(lock)
             self._log.info("upkeep.started", host=self._host.value)
             self._state = load_upkeep(self._home)
             self._destinations = None
@@ -162,9 +164,21 @@ class UpkeepScheduler:
                 self._polled.set()
             self._log.info("upkeep.handed_over")
 
+    async def _wait_for_turn(self, lock: HostLock) -> None:
+        if self._host is Host.DAEMON:
+            with trio.move_on_after(HANDOVER_S):
+                while not lock.claim():  # noqa: ASYNC110 - another process has it
+                    await trio.sleep(1)
+            return
+        desktop = DesktopAlerts(self._home)
+        while not lock.claim():
+            await trio.sleep(POLL_S[self._host])
+            if self._settings.current().alerts_desktop:  # the sandbox of the node's service hides the desktop
+                await trio.to_thread.run_sync(desktop.show_new, abandon_on_cancel=True)
+
     async def _schedule(self, lock: HostLock, nursery: trio.Nursery) -> None:
         saved = deepcopy(self._state)
-        while lock.claim():
+        while lock.claim() or self._host is Host.DAEMON:
             self._woken = trio.Event()
             self._polled.set()
             self._polled = trio.Event()
@@ -172,7 +186,8 @@ class UpkeepScheduler:
             if self._state != saved:
                 saved = deepcopy(self._state)
                 await trio.to_thread.run_sync(save_upkeep, self._home, saved)
-            with trio.move_on_after(POLL_S[self._host]):
+            has_store = any(RULES[job].lane == "store" for job in self.running)  # a starting daemon needs it soon
+            with trio.move_on_after(1 if has_store else POLL_S[self._host]):
                 await self._woken.wait()
 
     def _start_due_jobs(self, nursery: trio.Nursery) -> None:

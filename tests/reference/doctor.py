@@ -153,6 +153,12 @@ CODES: Final = {
             "Remove the cause. The finding ends when the work next succeeds.",
         ),
         (
+            "upkeep.overdue",
+            WARN,
+            "A background job has failed for a day, or has waited too long for a disk or a server.",
+            "Connect the disk that the message names, or remove the cause.",
+        ),
+        (
             "replicas.disk",
             WARN,
             "The disk with other members' replicas is missing, read-only or failing.",

@@ -13,6 +13,7 @@ from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageE
 from node.home.data_directory import Home, display
 from node.jobs import at_login
 from node.jobs.locked_keys import reporting_locked_keys
+from node.jobs.login_upkeep import LoginUpkeep
 from node.runtime import entrypoint
 from node.sessions.recording.record import record
 from node.sessions.recording.recorder import Recorder, RecordingInput
@@ -50,22 +51,23 @@ def _record_or_report(request: RecordRequest, passphrase_file: str | None, home:
         console.warn(f"lucid-node: {error}")
         console.result(error.to_json())
 
-    code = entrypoint.run(partial(_record, request, passphrase_file, home, console), fail, [home.path])
+    upkeep = LoginUpkeep(home, passphrase_file)
+    code = entrypoint.run(partial(_record, request, upkeep, home, console), fail, [home.path])
     if failures and failures[0].error_id != ErrorId.INTERRUPTED:
-        trio.run(at_login.report_failure, home, str(failures[0]))
+        trio.run(upkeep.beside, partial(at_login.report_failure, home, str(failures[0])))
     return code
 
 
-def _record(request: RecordRequest, passphrase_file: str | None, home: Home, console: Console) -> int:
+def _record(request: RecordRequest, upkeep: LoginUpkeep, home: Home, console: Console) -> int:
     at_login.check_login_request(home, request)
     try:
         # The recorder stops when its output closes, and whatever the desktop attached to it may close at any time.
         with at_login.claim_login() as login, open(os.devnull, "w", encoding="utf-8") as nowhere:
             with reporting_locked_keys(home, may_prompt=False):
-                secrets = at_login.unlock_unattended(home, passphrase_file)
+                secrets = upkeep.unlock()
             quiet = Console(out=nowhere, err=console.err)
             with _LoginTerminal(home, quiet, login) as terminal:
-                result = trio.run(partial(record, home, secrets, request, observer=terminal))
+                result = trio.run(upkeep.beside, partial(record, home, secrets, request, observer=terminal))
                 if not result.complete:
                     raise UnavailableError(f"session {result.session.hex()[:12]} ended early: {result.manifest.reason}")
                 terminal.finish(result, secrets)

@@ -7,7 +7,6 @@ import subprocess
 import pytest
 
 from node.backup.last_run import load_backup_status
-from node.backup.scheduler import BackupJob
 from node.cli import main
 from node.health.check_home import all_records, check_state_files, vault_file
 from node.health.monitor import check_once
@@ -57,7 +56,7 @@ def test_scheduled_backup_keeps_the_good_snapshot(machine, good, disk):
     machine.home.write_settings({"backup_to": str(disk)})
     halve(machine.home.access)
     with offer_keys(machine.secrets) as keys:
-        command = python_command("node.daemon.backup_job", machine.path, keys, BackupJob.BACKUP)
+        command = python_command("node.daemon.upkeep_jobs", machine.path, "backup", keys)
         subprocess.run(command, pass_fds=(keys,), check=True)
     assert str(machine.home.access) in load_backup_status(machine.home.backups).trouble
     assert good in machine.snapshots()

@@ -6,32 +6,31 @@ import sys
 import time
 from itertools import count
 from pathlib import Path
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from consensus.ids import Digest, Millis, SessionId
+from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from node.backup import create
 from node.backup.contents import record_key, rows_in
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.erasure import erase_from_backups
-from node.backup.paths import BackupPaths
-from node.backup.scheduler import ERASE_DELAY_S, ERASE_RETRY_S, BackupScheduler
 from node.exits import UnavailableError
-from node.log import EventLog
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.wakeup import announce_deletion, wait_for_deletion
+from node.sessions.deletions.wakeup import wait_for_deletion
 from node.sessions.index import metadata_archive
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing, open_store
 from node.sessions.replicas.placement import NO_SEED, Placement
 from node.sessions.storage.tiers import chunks_of
 from node.store import Put
+from node.upkeep.job_process import run_in_child
+from node.upkeep.schedule import Job
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
 from tests.node.backup.fake_s3 import FakeS3
@@ -244,23 +243,10 @@ def test_scheduler_erases_in_a_child_process(machine: Machine, disk: Path) -> No
     session = machine.record()
     machine.backup()
     delete_unplugged(machine, disk, session)
-    scheduler = BackupScheduler(BackupPaths.of(machine.home), machine.secrets, EventLog("error"), lambda: Millis(0))
-    assert trio.run(scheduler.erase) == ([{"place": str(disk), "remaining": [], "reason": "", "until": ""}], True)
+    outcome = trio.run(run_in_child, machine.home, Job.ERASURE, machine.secrets, lambda *_: None)
+    assert [(row["place"], row["remaining"]) for row in outcome.result] == [(str(disk), [])]
+    assert not outcome.obstacle
     assert not [*disk.glob("*/chunks/*/*")]
-
-
-async def test_scheduler_erases_after_each_deletion_and_retries(machine: Machine, autojump_clock) -> None:
-    scheduler = BackupScheduler(BackupPaths.of(machine.home), machine.secrets, EventLog("error"), lambda: Millis(0))
-    deletions = list[str]()
-    with patch.object(scheduler, "erase", AsyncMock(side_effect=[([], False), ([], True)])) as erase:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(scheduler.erase_deleted, deletions.__len__)
-            for wait, calls in ((100, 0), (2 * ERASE_DELAY_S, 1), (10 * ERASE_RETRY_S, 2)):
-                await trio.sleep(wait)
-                assert erase.await_count == calls
-                deletions[:] = ["one"]
-                announce_deletion()
-            nursery.cancel_scope.cancel()
 
 
 def test_deletion_wakes_the_task_that_erases(machine):

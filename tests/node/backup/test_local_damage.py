@@ -7,13 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 import trio
-from trio.testing import MockClock
 
 from node.backup.destinations.cache import DestinationCache
 from node.backup.last_run import SCRUB, save_check
 from node.backup.paths import BackupPaths
-from node.backup.scheduler import BackupScheduler
-from node.exits import UnavailableError
 from node.files.failures import kind_of, load_failures
 from node.health.check_home import check_state_files, records_and_redo_log
 from node.search import indexer
@@ -187,26 +184,6 @@ def test_failed_indexing_is_reported_until_it_succeeds(machine, monkeypatch):
     assert load_failures(machine.path).keys() == {"search-index"}
     machine.home.search.path.unlink()
     indexer.main(str(machine.path), "0")
-    assert not load_failures(machine.path)
-
-
-def test_failed_erasure_is_reported_until_it_succeeds(machine, monkeypatch):
-    scheduler = BackupScheduler(BackupPaths.of(machine.home), machine.secrets, Mock(), Mock())
-    reported = []
-
-    async def erase():
-        reported.append(list(load_failures(machine.path).values()))
-        if len(reported) == 1:
-            raise UnavailableError("the process failed")
-        return [], True
-
-    async def run():
-        with trio.move_on_after(3600):
-            await scheduler.erase_deleted(lambda: 1)
-
-    monkeypatch.setattr(scheduler, "erase", erase)
-    trio.run(run, clock=MockClock(autojump_threshold=0))
-    assert reported == [[], ["the process failed"]]
     assert not load_failures(machine.path)
 
 

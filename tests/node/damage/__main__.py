@@ -17,9 +17,9 @@ import tests.conftest  # noqa: F401 - the guards against outside connections
 from node import cli
 from node.health import check_network, check_system
 from node.search import ocr_check
-from node.search.scheduler import IndexingScheduler
 from node.state_catalog import STATE_FILES
 from node.store import disk_full
+from node.upkeep import scheduler
 from node.wallet import sign_in_factors, vault
 from node.web.rendering import TEMPLATES
 from tests.node.damage import used_home
@@ -55,7 +55,10 @@ def prepare(root):
     os.fsync = os.fdatasync = lambda _fd: None
     for check in ("packages", "system_packages", "encoder", "screen", "clock", "boot"):
         setattr(check_system, check, lambda *_arguments: ())
-    IndexingScheduler._run_indexer = lambda _self: trio.sleep_forever()  # `search --index` runs the same code
+    run_in_child = scheduler.run_in_child
+    scheduler.run_in_child = lambda home, job, *rest: (  # `search --index` and `backup check` run the same code
+        trio.sleep_forever() if job in {"index", "read_back"} else run_in_child(home, job, *rest)
+    )
     check_network._check_tor = lambda home, config: check_network._check_version(home, config, "Tor version 9.9.9.9.")
     ocr_check.ocr_state = cache(ocr_check.ocr_state)
     ocr_check.ocr_state("auto")

@@ -12,12 +12,11 @@ import trio
 from node.control.schema import mismatches
 from node.control.server import ControlServer
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.search.api import SearchApi
 from node.search.calls import SearchResults
 from node.search.index_files import SearchIndexFiles
 from node.search.indexer import SearchIndexer
-from node.search.scheduler import IndexingScheduler
+from node.search.scheduler import register_index_switch
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.wallet.passphrases import unlock
@@ -55,7 +54,7 @@ async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts
             lambda index: index.add_bookmark(made.opening.session, 9500, made.opening.started, "ann", "secret plan")
         )
         SearchApi(opened, annotations).register(control)
-        IndexingScheduler(opened, EventLog()).register(control)
+        register_index_switch(control, home, lambda: None)
         await nursery.start(control.serve)
         yield client, Accounts(home.web)
         nursery.cancel_scope.cancel()
