@@ -44,6 +44,7 @@ async def launched(home: Home, tab: Browser, folder: Path, display: str = ":4321
     program.write_text(f'#!/bin/sh\nprintf %s "$*" > {handed}.new && mv {handed}.new {handed}\n')
     program.chmod(0o755)
     desktop = ["-u", "LUCID_PASSPHRASE_FILE", f"BROWSER={program}", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
+    desktop.append(f"XDG_CONFIG_HOME={folder}/config")  # setting up backups adds an autostart entry
     command = ["env", *desktop, sys.executable, "-m", "node", "--home", str(home.path), "open"]
     async with child(command, stderr=2) as launcher:
         await awaited("browser", handed.exists)
