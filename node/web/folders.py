@@ -1,15 +1,18 @@
 """The folder picker of the backup and restore forms. Its functions block."""
 
 import os
+import re
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from glob import glob
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.backup.destinations.vaults import vault_names
+from node.backup.restoring.overview import is_denied, ownership_command
 from node.exits import CommandError
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore
@@ -62,6 +65,23 @@ def found_backups() -> list[OfferedFolder]:
         for folder in islice(_top_folders(disk), FOLDERS_SEARCHED)
         if _has_backup(folder)
     ]
+
+
+def restore_picker(folder: str | None) -> dict[str, object]:
+    """Return the values of a restore form. `folder` is the one that the picker has opened."""
+    return {
+        "places": found_backups(),
+        "unreadable": {path: ownership_command(path) for path in _unreadable_backups()},
+        "browsed": None if folder is None else browse(folder, for_new_backup=False),
+    }
+
+
+def _unreadable_backups() -> Iterator[Path]:
+    """Yield the folders that this user may not read, if their name or their marker suggests a backup."""
+    for disk, _ in _disks():
+        for folder in filter(is_denied, islice(_top_folders(disk), FOLDERS_SEARCHED)):
+            if re.search("(?i)lucid|backup", folder.name) or glob("destination-*", root_dir=folder):
+                yield folder
 
 
 def browse(text: str, *, for_new_backup: bool) -> Browsed:

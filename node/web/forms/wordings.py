@@ -95,5 +95,9 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
         "to",
         _("There is no backup in this place. Connect its disk, or choose another folder."),
     ),
+    ErrorId.BACKUP_UNREADABLE: (
+        "to",
+        _("Lucid may not read this folder. If it is your backup, run this in a terminal: {command}"),
+    ),
     ErrorId.DISK_FULL: ("", _("The disk is full. Free some space, and try again.")),
 }

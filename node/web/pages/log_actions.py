@@ -73,6 +73,12 @@ _SENTENCES: Final = {
     "test backup destination": (_("{who} tested the backup destination"), _("test the backup destination")),
     "start job backup": (_("{who} started a backup"), _("start a backup")),
     "start job drill, start job full_drill": (_("{who} started a restore test"), _("start a restore test")),
+    "open backup list": (_("{who} listed the backups"), _("list the backups")),
+    "open backup add, backup add-sessions": (_("{who} added sessions from a backup"), _("add sessions from a backup")),
+    "backup replace-original": (
+        _("{who} let this restore replace the original"),
+        _("let this restore replace the original"),
+    ),
     "backup restore": (_("{who} restored a backup"), _("restore a backup")),
     "add account, create account": (_("{who} created the account “{name}”"), _("create an account")),
     "remove account": (_("{who} removed the account “{name}”"), _("remove an account")),

@@ -13,17 +13,15 @@ from node.exits import CheckFailedError, CommandError
 from node.wallet.sign_in_factors import otpauth
 from node.web.auth import Form, visitor
 from node.web.errors import status_of_error
-from node.web.folders import browse, found_backups
+from node.web.folders import restore_picker
 from node.web.forms.refusals import refusals_of
 from node.web.forms.state import RefusedForm
 from node.web.rendering import page, see_other
-from node.web.request_log import NOT_LOGGED, logs
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.setup.restoring import RestoreSource
 from node.web.setup.steps import SetupStep, SetupSteps
 
 router: Final = APIRouter(dependencies=[Depends(visitor)])
-RESTORE_WAIT_S: Final = 2.0
-"""How long a request waits for a restore, so that a wrong passphrase needs no page in between."""
 _SECRET_FIELDS: Final = frozenset({"passphrase", "again", "secret", "export"})
 
 
@@ -68,15 +66,11 @@ async def step_page(request: Request, error: CommandError | None = None, link: s
     if steps.step in {SetupStep.CREATE, SetupStep.UNLOCK}:
         values["may_restore"] = await trio.to_thread.run_sync(steps.may_restore)
     if steps.step is SetupStep.RESTORE:
-        values |= await trio.to_thread.run_sync(_picker, request.query_params.get("folder"))
+        values |= await trio.to_thread.run_sync(restore_picker, request.query_params.get("folder"))
     if error is None:
         return page(request, "setup.html", values)
     refused = replace(request.app.state.last_form, refusals=refusals_of(error))
     return page(request, "setup.html", values, status=status_of_error(error), refused=refused)
-
-
-def _picker(folder: str | None) -> dict[str, object]:
-    return {"places": found_backups(), "browsed": None if folder is None else browse(folder, for_new_backup=False)}
 
 
 @router.get("/", dependencies=[NOT_LOGGED])
@@ -91,7 +85,7 @@ async def show_step(request: Request) -> Response:
     steps = _steps(request)
     request.app.state.on_activity()
     if steps.step is SetupStep.RESTORING:
-        await trio.to_thread.run_sync(steps.check_restore, RESTORE_WAIT_S)
+        await trio.to_thread.run_sync(steps.check_restore)
     if steps.step is not SetupStep.STARTING:
         is_restoring = steps.step is SetupStep.RESTORING and steps.restoration and steps.restoration.result is None
         answer = await step_page(request)
@@ -174,6 +168,9 @@ async def leave_restore(request: Request) -> Response:
 @router.post("/setup/restore", dependencies=[_at(SetupStep.RESTORE), NOT_LOGGED])
 async def start_restore(request: Request, sent: Form) -> Response:
     """Start restoring a backup."""
+    if sent["node"]:
+        _steps(request).restore_listed(sent["listed"], sent["node"])
+        return see_other("/setup")
     source = RestoreSource.from_form(sent)
     request.app.state.attempts.take("restore")
     _steps(request).restore(source)
@@ -181,7 +178,9 @@ async def start_restore(request: Request, sent: Form) -> Response:
 
 
 @router.post("/setup/restore/finish", dependencies=[_at(SetupStep.RESTORING), logs("finish setup")])
-async def finish_restore(request: Request) -> Response:
+async def finish_restore(request: Request, sent: Form) -> Response:
     """Start the restored node."""
-    await trio.to_thread.run_sync(_steps(request).finish_restore)
+    answer = {"yes": True, "no": False}.get(sent["replaces"])
+    add_log_details(request, replaces_original=str(answer is True).lower())
+    await trio.to_thread.run_sync(lambda: _steps(request).finish_restore(replaces_original=answer))
     return see_other("/setup")

@@ -5,9 +5,10 @@ from dataclasses import replace
 from enum import StrEnum
 
 from node.backup.restore_target import check_target
-from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.sessions.keys.key_export import check_export, export
+from node.sessions.trial_restore import answer_trial
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.wallet.sign_in_factors import new_totp_secret
@@ -109,6 +110,7 @@ class SetupSteps:
 
     def leave_restore(self) -> None:
         """Return to the first step."""
+        self.restoration = None
         self.step = SetupStep.UNLOCK if self.home.version.exists() else SetupStep.CREATE
 
     def restore(self, source: RestoreSource) -> None:
@@ -116,18 +118,28 @@ class SetupSteps:
         self.restoration = RestoreAttempt(self.home, source)
         self.step = SetupStep.RESTORING
 
-    def check_restore(self, wait_s: float) -> None:
-        """Wait a little for the restore. If it has failed, return to its form and raise its error."""
+    def restore_listed(self, place: str, node: str) -> None:
+        """Start restoring one of the backups that the last attempt has listed."""
+        attempt = self.restoration
+        if attempt is None or (place, node) not in [(backup["place"], backup["id"]) for backup in attempt.backups]:
+            raise UsageError("this backup is not in the list: list the backups again")
+        self.restore(attempt.source.chosen(place, node))
+
+    def check_restore(self) -> None:
+        """Wait a little for the restore. Return to its form if there is a choice to make, or an error to raise."""
         assert self.restoration is not None
-        self.restoration.thread.join(wait_s)
+        if self.restoration.wait() and self.restoration.backups:
+            self.step = SetupStep.RESTORE
         if (failure := self.restoration.failure) is not None:
             self.step = SetupStep.RESTORE
             raise failure
 
-    def finish_restore(self) -> None:
+    def finish_restore(self, *, replaces_original: bool | None) -> None:
         """Start the daemon with the restored keys, if they are there."""
         if self.restoration is not None and self.restoration.result is not None:
-            self.unlock(self.restoration.passphrase)
+            with explain_os_errors(f"{self.home.backups} cannot be written"):
+                answer_trial(self.home.backups, replaces_original=replaces_original)
+            self.unlock(self.restoration.source.passphrase)
             self.restoration = None
 
     def _new_keys(self) -> tuple[bytes, Secrets]:
