@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
@@ -16,6 +17,7 @@ from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from node.backup.contents import PieceWriter, file_key, records, write_files
 from node.backup.deletions.eraser import DestinationEraser
+from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
 from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
@@ -25,6 +27,7 @@ from node.backup.destinations.locks import DestinationLocks, LockedError
 from node.backup.destinations.origin import write_origin
 from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
+from node.backup.destinations.reserve import keep_reserve
 from node.backup.destinations.snapshots import StoredSnapshot
 from node.backup.destinations.surveys import SurveyCache
 from node.backup.destinations.vaults import store_vault
@@ -40,7 +43,7 @@ from node.backup.restoring.trial import check_may_back_up
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
-from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE, has_versioning
 from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
@@ -169,8 +172,20 @@ def back_up(
         reader = stack.enter_context(open_for_reading(stored)) if has_records else None
         warnings = identify(paths.state, secrets, store, known, init=options.init)
         stack.enter_context(locks.writing())
-        eraser = DestinationEraser(store, secrets, reader, known, locks)
-        made = _BackupRun(source, eraser, known, locks, options).run(reader, stack, progress)
+        new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
+        for is_last in (False, True):
+            run = _BackupRun(source, new_eraser(), known, locks, options)
+            try:
+                made = run.run(reader, stack, progress)
+                break
+            except DestinationFullError:
+                if options.append_only or not may_erase_elsewhere(paths.state):
+                    raise
+                with suppress(DeleteRefusedError, LockedError):  # the full disk is the failure to report
+                    prune_without_snapshot(new_eraser().catalog, locks, run.expendable(), reader)
+                    erase_without_snapshot(paths.state, new_eraser(), known)
+                if is_last:
+                    raise
         if has_versioning(store):
             known.save_note(VERSIONING_NOTE, [store.title])
     return replace(made, warnings=(*warnings, *made.warnings))
@@ -207,6 +222,7 @@ class _BackupRun:
         self._surveys = SurveyCache(known)
         self._archives = dict[str, int]()
         self._is_listing_cached = False
+        self._has_collected = False
         self._faults = list[str]()
         self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
@@ -229,7 +245,10 @@ class _BackupRun:
         damaged = self._recheck_damaged(pieces, stored)
         uploader = PieceUploader(self._paths, series, store, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
+        self._has_collected = True
         present = self._note_upload(receipt, inventory)
+        if not self._options.append_only:
+            keep_reserve(store, uploader.size)
         sent = self._upload(uploader, recordings, progress)
         has_vault = store_vault(series, store, self._source.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
@@ -482,19 +501,26 @@ class _BackupRun:
         self._known.save_note("file-problems", [problems, *sorted(names)])
         return names
 
+    def _expired(self) -> set[str]:
+        written = self._known.written_snapshots()
+        ours = {
+            name: snapshot.copy
+            for name, snapshot in self._catalog.readable.items()
+            if name in written and snapshot.series == self._series
+        }
+        return ours.keys() - select_retained(ours, self._options.days, self._options.weeks, self._options.months)
+
+    def expendable(self) -> set[str]:
+        """Return the snapshots that may go although this run has failed."""
+        return self._expired() if self._has_collected and not self._file_problems else set()
+
     def _remove(
         self, pruner: Pruner, covered: set[str], pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
     ) -> None:
         catalog = self._catalog
         series = self._series
-        options = self._options
         written = self._known.written_snapshots()
-        ours = {
-            name: snapshot.copy
-            for name, snapshot in catalog.readable.items()
-            if name in written and snapshot.series == series
-        }
-        expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
+        expired = self._expired()
         if self._file_problems:
             expired &= self._with_same_file_problems()
         pruner.remove_snapshots(sorted(expired & covered))

@@ -9,6 +9,7 @@ from typing import Final, Literal, TypedDict, cast
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
+from node.backup.checks.results import CheckSummary, check_summary
 from node.backup.last_run import (
     SCRUB,
     backup_command,
@@ -74,6 +75,13 @@ class BackupSummary(TypedDict):
     trouble: str
 
 
+class DestinationCheck(CheckSummary):
+    """The last check and the coverage of one backup destination."""
+
+    name: str
+    place: str
+
+
 class PayoutProblem(TypedDict):
     """The reason why a period's payments are not being made."""
 
@@ -120,6 +128,7 @@ class StoredStatus(_StoreStatus, _LedgerStatus, _WaitingPayouts, ProtectionStatu
     payout_problems: list[PayoutProblem]
     payouts_due: list[DuePeriod]
     backup: BackupSummary | None
+    backup_checks: list[DestinationCheck]
     damage: str | None
     """The warning about what `scrub` has not repaired."""
     failed_work: dict[str, str]
@@ -263,6 +272,14 @@ def backup_summary(home: Home) -> BackupSummary | None:
     }
 
 
+def _backup_checks(home: Home, backups: KnownBackups) -> list[DestinationCheck]:
+    return [
+        {**check_summary(home.backups, each.key, wall_ms()), "name": each.name, "place": each.location}
+        for each in (receipt.destination for receipt in backups.receipts)
+        if not each.is_retired
+    ]
+
+
 def protection_status(home: Home, backups: KnownBackups | None = None) -> ProtectionStatus:
     """Return the protection of all sessions. No destination is contacted. Raises CommandError."""
     backups = backups or KnownBackups.load(home.backups)
@@ -346,6 +363,7 @@ def describe_overdue(count: int) -> str:
 
 def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
+    backups = backups or KnownBackups.load(home.backups)
     return {
         **_store_status(home),
         **_ledger_status(home),
@@ -354,6 +372,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
         "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
         "payouts_due": read_due(home.payrolls, wall_ms()),
         "backup": backup_summary(home),
+        "backup_checks": _backup_checks(home, backups),
         "damage": load_failed_checks(home.backups).get(SCRUB),
         "failed_work": failed_work(home),
         "alerts": [*load_health_state(home).firing],

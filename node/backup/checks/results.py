@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, Literal, TypedDict
+from typing import Final, TypedDict
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS, load_backup_status, load_failed_checks
@@ -13,8 +13,7 @@ from node.sessions.backup_destinations import cache_folder
 
 COVERAGE_DAYS: Final = 30
 RESULT_FILE: Final = "last-check"
-
-CheckOutcome = Literal["none", "passed", "repaired", "failed"]
+_OUTCOMES: Final = ("none", "passed", "repaired", "failed")
 
 
 class CheckScope(StrEnum):
@@ -26,7 +25,8 @@ class CheckScope(StrEnum):
 
 
 class _Result(TypedDict):
-    outcome: CheckOutcome
+    outcome: str
+    """One of `_OUTCOMES`."""
     at: int
     """The time of the check, or 0 if it is unknown."""
     fault: str
@@ -58,8 +58,8 @@ class CheckSummary(_Result):
 
 def _parse(data: bytes) -> CheckRecord:
     record = json_as(CheckRecord)(data)
-    if not all(map(str.isdecimal, record["read_on"])):
-        raise ValueError("a day is not a number")
+    if record["outcome"] not in _OUTCOMES or not all(map(str.isdecimal, record["read_on"])):
+        raise ValueError("the outcome or a day is invalid")
     return record
 
 

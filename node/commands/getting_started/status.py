@@ -7,6 +7,7 @@ from typing import Final
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.amounts import format_coins
+from node.backup.checks.results import describe_check
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser, not_logged
 from node.commands.traffic_text import traffic_lines
@@ -335,6 +336,8 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         is_incomplete = backup["trouble"] and "backup.failed" not in status["backup_warnings"]
         faults = f"; it is incomplete: {backup['trouble']}" if is_incomplete else ""
         yield f"backup     {backup['late'] or made + faults}"
+    for check in status["backup_checks"]:
+        yield f"backup     {check['name']}: {describe_check(check)}"
     for warning in status["backup_warnings"].values():
         yield f"backup     {warning}"
     if status["retention_overdue"]:
