@@ -30,8 +30,8 @@ def offer_login_start(home: Home, console: Console, passphrase_file: str | None)
         if not login_start(home).is_offered:
             return
         if console.as_json or not console.is_interactive:
-            console.say(f"Backups are automatic only while Lucid runs: {later}.")
-        elif console.confirm("Backups are automatic only while Lucid runs. Start it at login?", later, yes=False):
+            console.say(f"A reboot stops Lucid: {later}.")
+        elif console.confirm("Start Lucid at login, so that backups continue after a reboot?", later, yes=False):
             console.say(*describe_login_start(enable_login_start(home, passphrase_file)))
     except CommandError as error:  # the backups are set up all the same
         console.warn(f"Lucid will not start at login: {error}")

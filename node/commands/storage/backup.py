@@ -34,6 +34,7 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
 from node.backup.restoring.overview import BackupOverview, check_readable, describe_backups, format_backup
 from node.commands import date_options
+from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.commands.storage import after_restore
 from node.commands.storage.backup_destinations import define_destinations, define_rename, define_retire
@@ -146,6 +147,7 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
     added = add_destination(home, config, store, args.name)
     console.logged_outcome = "succeeded"
     console.say(f"{added.name} gets automatic backups while Lucid runs.")
+    offer_login_start(home, console, args.passphrase_file)
     args.to = store.title  # it may have been given by its former name
     return _back_up_to(args, home, console, store, secrets)
 
