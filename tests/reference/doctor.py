@@ -276,7 +276,7 @@ CODES: Final = {
         (
             "backup.check_failed",
             WARN,
-            "A destination failed `backup check`.",
+            "A destination failed its daily check or `backup check`.",
             "Back up there again, then repeat the check.",
         ),
         (

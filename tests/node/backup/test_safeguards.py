@@ -15,10 +15,11 @@ pytestmark = pytest.mark.component
 
 
 @pytest.mark.parametrize("damaged", ["*/chunks/*/*", "*/[cp][hi]*s/*/*"], ids=["chunks", "chunks and pieces"])
-def test_failed_sample_checks_every_chunk(machine, disk, damaged):
+def test_failed_sample_checks_every_chunk(machine, disk, damaged, monkeypatch):
+    monkeypatch.setattr("node.backup.checks.read_back.SAMPLE_BYTES", 1)
     sessions = [machine.record() for _ in range(3)]
     machine.backup()
-    assert "1 of 3 chunks decrypted" in printed(machine, "backup", "check", *machine.to)
+    assert "2 of 3 chunks decrypted" in printed(machine, "backup", "check", *machine.to)
     for file in disk.glob(damaged):
         flip_a_bit(file)
     assert [machine.backup(*words).code for words in (["check"], [])] == [1, 0]
