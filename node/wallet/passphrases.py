@@ -7,7 +7,9 @@ import stat
 import sys
 import unicodedata
 from codecs import BOM_UTF8, BOM_UTF16_LE
+from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -208,8 +210,20 @@ def passphrase_of(
     return _unlock(data, option, what, sealed, flag=flag)[0]
 
 
+def passphrase_finder(option: str | None, what: str) -> Callable[[bytes], bytes | None]:
+    """Return `passphrase_of` for several vaults, which prompts at most once."""
+    prompt = cache(_prompt)
+    return lambda data: _unlock(data, option, what, prompt=prompt)[0]
+
+
 def _unlock(
-    data: bytes, option: str | None, what: str, sealed: Path | None = None, *, flag: str = _OPTION
+    data: bytes,
+    option: str | None,
+    what: str,
+    sealed: Path | None = None,
+    *,
+    flag: str = _OPTION,
+    prompt: Callable[[str], list[bytes]] | None = None,
 ) -> tuple[bytes | None, Secrets]:
     _disable_core_dumps()
     try:
@@ -226,7 +240,7 @@ def _unlock(
         tried = "the passphrase"
         fix = f"give the right one with {flag} FILE, and run `lucid-node keys seal-tpm` to store it in the TPM"
     elif sys.stdin.isatty():
-        phrases = _prompt(f"Passphrase of {what}: ")
+        phrases = (prompt or _prompt)(f"Passphrase of {what}: ")
         tried = "the passphrase that you typed"
         fix = "try again"
     else:

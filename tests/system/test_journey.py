@@ -194,6 +194,7 @@ async def restore(tab: Browser, backup: Path) -> None:
     await sees(tab, "This passphrase is wrong.")
     await tab.send("/setup/restore", passphrase=PHRASE)
     await sees(tab, "6 sessions are back")
+    await tab.press("[name=replaces][value=yes]")
     await tab.press(label="Open Lucid")
     await sees(tab, "Your recordings are safe")
 

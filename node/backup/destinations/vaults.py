@@ -19,7 +19,7 @@ from node.backup.destinations.repository import READ_ATTEMPTS, SnapshotSeries
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
-from node.wallet.passphrases import passphrase_of
+from node.wallet.passphrases import passphrase_finder, passphrase_of
 from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault, seal_vault
 
 _NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
@@ -99,6 +99,7 @@ def open_series(
 def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
+    find_passphrase = passphrase_finder(option, "the backup")
     failure: Exception = UsageError(
         f"no backup with a key vault was found at {store.title}: check the path and that its disk is mounted; "
         "to open the backup of a node that had no passphrase, give its exported keys with --keys",
@@ -117,8 +118,7 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
                 )
             continue
         try:
-            # Once a passphrase has opened one vault, do not prompt again.
-            phrase = phrase or passphrase_of(data, option, f"the backup {name.removeprefix('keys/')[:8]}")
+            phrase = phrase or find_passphrase(data)
             secrets = open_vault(data, phrase)
         except WrongPassphraseError as error:
             failure = error

@@ -1,6 +1,7 @@
 """The launcher's pages: who may use them, the order of their steps, and what they refuse."""
 
 import errno
+import os
 import re
 import time
 from collections.abc import AsyncIterator
@@ -16,6 +17,7 @@ from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.sessions.keys.key_export import import_export
 from node.sessions.keys.key_restore_test import load_key_test
+from node.sessions.trial_restore import is_trial
 from node.wallet.new_home import create_home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.wallet.vault import Secrets, seal_vault
@@ -229,3 +231,29 @@ async def test_only_an_operator_at_the_desktop_may_quit(
         assert (await person.post("/quit")).status_code == status
         token = {"authorization": f"Bearer {accounts.issue_token('all', frozenset(Scope))}"}
         assert (await person.post("/quit", headers=token)).status_code == 403
+
+
+async def test_shared_and_unreadable_disk(home: Home, tmp_path: Path, monkeypatch, capsys) -> None:
+    (phrase := tmp_path / "phrase").write_text(PHRASE)
+    (backup := tmp_path / "disk" / "Lucid backup").mkdir(parents=True)
+    options = ("--to", str(backup), "--passphrase-file", str(phrase))
+    for computer in ("desktop", "<laptop>"):
+        create_home(Home(tmp_path / computer), PHRASE)
+        with monkeypatch.context() as patch:
+            patch.setattr("os.uname", Mock(return_value=os.uname_result(("Linux", computer, *os.uname()[2:]))))
+            await trio.to_thread.run_sync(typed_here, tmp_path / computer, "backup", *options)
+    await trio.to_thread.run_sync(typed_here, home.path, "backup", "list", *options)
+    assert re.findall(r"--node \w{8}  (\S+) .*0 sessions", capsys.readouterr().out) == ["<laptop>", "desktop"]
+    monkeypatch.setattr("node.home.disks.mounted_disks", lambda: [backup.parent])
+    server = SetupServer(SetupSteps(home, RecordedDaemon(home), SetupStep.RESTORE), tmp_path / "logins")
+    async with _signed_in(server.app, server.create_link()) as person:
+        with monkeypatch.context() as patch:  # root may read any folder
+            patch.setattr("os.access", lambda path, _mode: path != backup)
+            assert "sudo chown -R" in (await person.get("/setup")).text
+            assert "run this in a terminal: sudo chown -R" in (await _restore(person, to=str(backup))).text
+        listed = (await _restore(person, to=str(backup))).text
+        assert re.findall("<h2><bdi>(.*?)</bdi>", listed) == ["&lt;laptop&gt;", "desktop"]
+        await _restore(person, listed=str(backup), node=re.findall(r'name="node" value="(\w+)"', listed)[1])
+        assert is_trial(home.backups)
+        await person.post("/setup/restore/finish", data={"replaces": "yes"})
+    assert (home.vault.read_bytes(), is_trial(home.backups)) == ((tmp_path / "desktop" / "vault").read_bytes(), False)
