@@ -1,55 +1,145 @@
-"""The backups page: no destination, an overdue backup, the snapshot list, and its actions."""
+"""The backups page: its destinations, what it claims about them, and its actions."""
 
-from dataclasses import replace
+import re
+from collections.abc import AsyncIterator
+from functools import partial
+from html import unescape
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from trio.to_thread import run_sync
 
 from consensus.ids import Millis
-from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.repository import HomeCopy
+from node.backup.destinations.passphrase import replace_passphrase
+from node.backup.known_destinations import connected_destinations
 from node.backup.last_run import BackupAccount, save_backup_status
-from node.backup.paths import BackupPaths
-from node.home.data_directory import Home
-from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.backup_receipts import BackupReceipt, save_receipt
-from tests.node.web.clients import served, signed_in
+from node.jobs.start_at_login import login_start
+from node.sessions.keys.key_api import PassphraseApi
+from node.web.auth import RequestRateLimiter
+from tests.node.backup.fake_s3 import KEYS, fake_s3
+from tests.node.backup.machines import Machine, disk, flip_a_bit, machine
+from tests.node.web.clients import PHRASE, Operator, new_code, served, signed_in
 
+__all__ = ["disk", "machine"]
 pytestmark = pytest.mark.component
 
 
-async def test_page_shows_destination_snapshots_and_errors(tmp_path: Path) -> None:
-    home, store = Home(tmp_path / "home"), DirectoryObjectStore(tmp_path / "<disk>")
-    home.create({})
-    async with served(home.path) as (client, accounts, node):
-        csrf = await signed_in(client, accounts)
-        assert "Nothing is backed up yet" in (await client.get("/backups")).text
-        home.write_settings({"backup_to": store.title})
-        assert "was never backed up" in (await client.get("/backups")).text
+@pytest.fixture
+def recorded(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    monkeypatch.setattr("node.home.disks.is_same_disk", lambda *_: False)
+    machine.record()
+    return machine
 
-        known = DestinationCache(BackupPaths.of(home), store)
-        older, newer = 400 * 86_400_000, 800 * 86_400_000
-        for at in (older, newer):
-            known.save_snapshot(f"a/copies/{at:016x}", HomeCopy(Millis(at), 1, 3, 4, ()))
-        account = BackupAccount(made=Millis(9), place=store.title, trouble="the disk is full")
-        save_backup_status(home.backups, account)
-        page = (await client.get("/backups")).text
-        assert page.index(", 1972") < page.index(", 1971")
-        assert all(
-            text in page
-            for text in ("the disk is full", f"--from &#39;{tmp_path}/&lt;disk&gt;&#39;", "days old", 'value="drill"')
-        )
-        known.forget_others([f"a/copies/{newer:016x}"])
-        save_backup_status(home.backups, replace(account, trouble=""))
-        page = (await client.get("/backups")).text
-        assert (", 1972" in page, ", 1971" in page) == (True, False)
-        assert "the disk is full" not in page
-        save_receipt(home.backups, BackupReceipt("/media/first", Millis(1), same_disk=True))
-        save_receipt(home.backups, BackupReceipt("/media/second", Millis(2)))
-        table = (await client.get("/backups")).text.partition("All destinations")[2]
-        assert table.index("/media/second") < table.index("/media/first") < table.index("on the same disk")
 
-        assert (await client.post("/backups", data={"csrf": csrf, "do": "backup"})).status_code == 303
-        assert node.asked[-1]["do"] == "backup"
-        await signed_in(client, accounts, "observer")
-        assert 'value="backup"' not in (await client.get("/backups")).text
+@pytest.fixture
+async def ann(recorded: Machine) -> AsyncIterator[Operator]:
+    async with served(recorded.path) as (client, accounts, node):
+        client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
+        operator = Operator(recorded.home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode()))
+        await operator.sign_in(new_code(recorded.home, operator.secret))
+        yield operator
+
+
+async def page_of(ann: Operator) -> str:
+    return (await ann.client.get("/backups")).raise_for_status().text
+
+
+async def cards(ann: Operator) -> list[str]:
+    """Return the text of each destination."""
+    found = re.findall(r'(?s)<section class="card destination">(.*?)</section>', await page_of(ann))
+    return [" ".join(unescape(re.sub("<.*?>", " ", card)).split()) for card in found]
+
+
+async def add(ann: Operator, disk: Path, name: str, **fields: str) -> tuple[int, str]:
+    return await ann.post(
+        "/settings/backups", {"kind": "directory", "to": str(disk), "name": name, "chunks": "1"} | fields
+    )
+
+
+async def add_two_disks(ann: Operator, machine: Machine, disk: Path) -> None:
+    """Back up to two disks at one path. The second stays connected."""
+    assert (await add(ann, disk, "<Blue>"))[0] == 303
+    assert (await run_sync(machine.run, "backup")).code == 0
+    disk.rename(disk.with_name("drawer"))
+    assert "No backup disk is connected" in await page_of(ann)
+    assert 'id="refusal-name"' in (await add(ann, disk, "<blue>"))[1]
+    assert (await add(ann, disk, "Red"))[0] == 303
+    assert (await run_sync(machine.run, "backup")).code == 0
+
+
+async def test_disks_at_one_path_are_listed_tested_and_retired(ann: Operator, machine: Machine, disk: Path) -> None:
+    await add_two_disks(ann, machine, disk)
+    await run_sync(machine.run, "backup", "check", "--all")
+    blue, red = await cards(ann)
+    assert re.match("<Blue> Not connected .* Sessions 1 .* test none yet Coverage 0 %.* 1 saved backup", blue)
+    assert re.match("Red Connected .* passed Coverage 100 % read back in the last 30 days", red)
+    assert "Your recordings are safe" in await page_of(ann)
+
+    for file in (*disk.glob("*/chunks/**/*"), *ann.home.chunks.rglob("*")):
+        if file.is_file() and file.stat().st_size > 20_000:
+            flip_a_bit(file)
+    await run_sync(machine.run, "backup", "check", "--all")
+    assert re.search("restore test .* : failed", (await cards(ann))[1])
+    assert "Your backups need attention" in await page_of(ann)
+
+    assert (await ann.post("/settings/backups/retire", {"name": "Red", "code": ""}))[0] == 403
+    await ann.post("/settings/backups/retire", {"name": "Red"})
+    await ann.post("/settings/backups/rename", {"destination": "<Blue>", "name": "Office"})
+    assert [card.split()[:2] for card in await cards(ann)] == [["Office", "Not"], ["Red", "Retired"]]
+    await ann.post("/settings/backups/retire", {"name": "Office", "destroyed": "1"})
+    assert len(await cards(ann)) == 1
+    assert re.search("(?s)no second copy.*Automatic backups are off", await page_of(ann))
+
+
+async def test_a_new_passphrase_opens_the_connected_disk_at_once(ann: Operator, machine: Machine, disk: Path) -> None:
+    async def status(_request: object) -> dict[str, object]:
+        return {"node": "ab" * 32, "account": None}
+
+    await add_two_disks(ann, machine, disk)
+    del ann.node.control.calls["status"]
+    ann.node.control.add("status", status)
+    PassphraseApi(SimpleNamespace(home=ann.home), partial(replace_passphrase, ann.home)).register(ann.node.control)
+    form = dict.fromkeys(("passphrase", "again"), "battery staple")
+    assert (await ann.post("/keys/passphrase", form | {"code": ""}))[0] == 403
+    _, page = await ann.post("/keys/passphrase", form)
+    assert re.search("(?s)It opens the backup at Red.*does not open the backup at <Blue>", page)
+    assert 'id="refusal-vault"' in (await ann.post("/keys/passphrase", form | {"vault": "misremembered"}))[1]
+    (file := disk.with_name("phrase")).write_text("battery staple")
+    restored = await run_sync(machine.backup, "restore", disk.with_name("new"), "--passphrase-file", file)
+    assert (restored.code, restored.result["sessions"]) == (0, 1)
+
+
+async def test_each_bucket_keeps_its_credentials_and_options(ann: Operator, disk: Path) -> None:
+    with fake_s3() as first, fake_s3() as second:
+        bucket = {"kind": "bucket", "access": KEYS.access, "secret": KEYS.secret}
+        await ann.post("/settings/backups", bucket | {"to": first.url, "append_only": "1"})
+        await ann.post("/settings/backups", bucket | {"to": second.url})
+        await add(ann, disk, "")
+    used = {config.backup_to: config for config in connected_destinations(ann.home)}
+    assert [used[place].backup_append_only for place in (first.url, second.url, str(disk))] == [True, False, False]
+    assert used[first.url].backup_keys_file != used[second.url].backup_keys_file
+
+
+async def test_login_start_lateness_progress_and_roles(ann: Operator, disk: Path, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setattr("node.home.data_directory.is_desktop_session", lambda: True)
+    assert 'name="at_login" value="1" checked' in await page_of(ann)
+    await add(ann, disk, "", at_login="1")
+    assert login_start(ann.home).command
+    await ann.post("/settings/backups/login", {"do": "off"})
+    assert ">Start Lucid at login</button>" in await page_of(ann)
+
+    save_backup_status(ann.home.backups, BackupAccount(made=Millis(9), place=str(disk), trouble="the disk is full"))
+    assert "days old (the disk is full)" in await page_of(ann)
+    await ann.post("/backups", {"do": "full_drill"})
+    assert ann.node.asked[-1] == {"do": "full_drill"}
+    await signed_in(ann.client, ann.accounts, "observer")
+    assert not re.search('action="[^"]*backups', await page_of(ann))
+
+    async def testing(_request: object) -> dict[str, object]:
+        return {"doing": "full_drill", "progress": [3, 8]}
+
+    del ann.node.control.calls["backups"]
+    ann.node.control.add("backups", testing)
+    assert 'value="3" max="8"' in await page_of(ann)
