@@ -2,7 +2,7 @@
 
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from email.message import Message
@@ -18,6 +18,8 @@ class Receiver:
 
     def __init__(self) -> None:
         self.port, self.answers = 0, 200
+        self.requests = 0
+        self.refuses: Callable[[bytes], bool] = lambda _body: False
         self.posts: list[tuple[str, dict[str, Any]]] = []
 
     def names(self) -> list[str]:
@@ -31,10 +33,11 @@ def receiver() -> Iterator[Receiver]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-            if ours.answers == 200:
-                ours.posts.append((self.path, body))
-            self.send_response(ours.answers)
+            body = self.rfile.read(int(self.headers["content-length"]))
+            ours.requests += 1
+            if (status := 400 if ours.refuses(body) else ours.answers) == 200:
+                ours.posts.append((self.path, json.loads(body)))
+            self.send_response(status)
             self.send_header("content-length", "0")
             self.end_headers()
 

@@ -16,6 +16,7 @@ from node.alerts.channels import AlertFile, channels_of
 from node.alerts.delivery import PAUSE_MOST_S, AlertSender
 from node.alerts.state import HealthState, load_health_state
 from node.exits import UnavailableError, UsageError
+from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.log import EventLog
@@ -121,6 +122,32 @@ def test_recovered_webhook_gets_backlog_at_once_and_file_has_no_repeats(
         assert len(there.posts) == 1
     assert len(lines(file)) == 15
     assert all(one.told for one in load_alerts(home))
+
+
+def test_refused_alerts_hold_back_no_others_and_are_retried_in_turn(tmp_path: Path) -> None:
+    home, clock = Home(tmp_path), Clock()
+    names = [f"Number{number}" for number in range(20)]
+    with receiver() as there:
+        there.refuses = lambda body: len(body) > 2_000 or b"Bad" in body
+        config = Config(alerts_webhook=f"http://127.0.0.1:{there.port}/")
+        sending = AlertSender(home, ME, channels_of(config, unexpected_tor), QUIET, clock)
+        for name in ("Bad1", "Bad2", *names):
+            queue_alert(home, Alert(name, "it is so"))
+        sending.flush()
+        assert there.names() == names
+        requests = there.requests
+        queue_alert(home, LATE)
+        for _ in range(3):
+            sending.flush()
+        assert (there.names()[20:], there.requests) == (["BackupLate"], requests + 1)
+        assert "HTTP 400: check alerts.format" in load_failures(tmp_path)["alerts.send"]
+        for refuses, expected in ((lambda body: b"Bad1" in body, ["Bad2"]), (lambda _body: False, ["Bad2", "Bad1"])):
+            there.refuses = refuses
+            for _ in range(2):
+                clock.now += PAUSE_MOST_S
+                sending.flush()
+            assert there.names()[21:] == expected
+    assert (load_alerts(home, "json"), load_failures(tmp_path)) == ([], {})
 
 
 def test_onion_webhook_is_reached_by_name_through_the_nodes_tor(tmp_path: Path) -> None:

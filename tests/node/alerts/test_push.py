@@ -1,8 +1,10 @@
 """Alerts as readable text for an HTTPS service, sent to a TLS server behind a SOCKS port."""
 
+import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +14,7 @@ from node.alerts.channels import AlertChannel, channels_of
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
+from node.tor import http
 from tests.node.alerts.receivers import PushReceiver, push_receiver
 from tests.node.backup.servers import socks_to
 
@@ -52,6 +55,23 @@ def test_long_alert_is_cut_between_characters(padding: str, service: PushReceive
     ((_, _, body),) = service.posts
     assert 4_093 <= len(body) < 4_096
     assert body.decode().endswith("語...")
+
+
+def test_format_overrides_the_scheme(service: PushReceiver, tmp_path: Path) -> None:
+    config = Config(alerts_webhook="https://push.example/", alerts_format="alertmanager")
+    channels_of(config, lambda: tmp_path / "socks")["webhook"].send([FULL], ME)
+    assert json.loads(service.posts[0][2])["commonLabels"]["alertname"] == "DiskFull"
+
+
+def test_attempt_after_a_rate_limit_takes_a_new_circuit(
+    service: PushReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(http, "HttpClient", clients := Mock(wraps=http.HttpClient))
+    sending, service.allowance = channel(tmp_path), 0
+    for _ in range(2):
+        with pytest.raises(UnavailableError, match="too many requests: the next attempt takes a new Tor circuit"):
+            sending.send([FULL], ME)
+    assert len({call.args[1] for call in clients.call_args_list}) == 2
 
 
 def test_backlog_passes_a_rate_limit_without_loss_or_repeats(service: PushReceiver, tmp_path: Path) -> None:

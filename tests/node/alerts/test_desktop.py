@@ -1,0 +1,63 @@
+"""Which alerts the desktop shows. tests/system/test_desktop_alerts.py has a real notification server."""
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from node.alerts import Alert, AlertState, Severity, desktop, queue_alert
+from node.alerts.delivery import ConfiguredAlertSender
+from node.alerts.desktop import RETRY_S, DesktopAlerts
+from node.home.data_directory import Home
+from node.home.settings_file import SettingsFollower
+from node.log import EventLog
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    monkeypatch.setattr(desktop, "show_on_desktop", show := Mock(return_value=True))
+    return show
+
+
+def shown(server: Mock) -> list[str]:
+    """Return the texts since the last call."""
+    texts = [alert.says for call in server.call_args_list for alert in call.args[0]]
+    server.reset_mock()
+    return texts
+
+
+def test_login_shows_what_is_still_wrong_once(server: Mock, tmp_path: Path) -> None:
+    home, now = Home(tmp_path), Mock(return_value=0)
+    alerts = DesktopAlerts(home, now)
+    for name in ("TorDown", "BackupLate", "WeeklyReport"):
+        queue_alert(home, Alert(name, name))
+    for name in ("TorDown", "NodeDown"):
+        queue_alert(home, Alert(name, "over", state=AlertState.RESOLVED))
+    server.return_value = False
+    alerts.show_new()
+    alerts.show_new()
+    assert len(shown(server)) == 1
+    server.return_value, now.return_value = True, RETRY_S
+    alerts.show_new()
+    assert shown(server) == ["BackupLate"]
+    queue_alert(home, Alert("BackupLate", "backed up", state=AlertState.RESOLVED))
+    DesktopAlerts(home).show_new()
+    alerts.show_new()
+    assert shown(server) == ["backed up"]
+
+
+def test_backlog_is_counted_and_cannot_hide_a_critical_alert(server: Mock, tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    visits = [Alert("DeviceVisit", "visit", Severity.INFO)] * 4
+    for alert in (*visits, Alert("DiskFull", "full", Severity.CRITICAL), *visits):
+        queue_alert(home, alert)
+    DesktopAlerts(home).show_new()
+    assert [text.partition(":")[0] for text in shown(server)] == ["full", "visit", "visit", "6 more alerts"]
+
+
+@pytest.mark.parametrize(("settings", "expected"), [("", ["text"]), ("desktop = false", [])])
+def test_desktop_is_on_by_default(settings: str, expected: list[str], server: Mock, tmp_path: Path) -> None:
+    (home := Home(tmp_path)).settings.write_text(f"[alerts]\n{settings}\n")
+    queue_alert(home, Alert("Test", "text"))
+    ConfiguredAlertSender(home, "", SettingsFollower(home, home.config()), Path, EventLog()).flush()
+    assert shown(server) == expected

@@ -1,0 +1,87 @@
+"""Alerts and the start at login, with dunst on a private bus."""
+
+import os
+from argparse import Namespace
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.alerts import Alert, queue_alert
+from node.commands.getting_started.open_at_login import run_at_login
+from node.commands.operation import alerts
+from node.console import Console
+from node.control.client import answers, stop_daemon
+from node.health.status import failed_work
+from node.home.data_directory import Home, launcher_page
+from node.sharing.indicator.view import ARMING_S
+from node.wallet.new_home import create_home
+from pipeline.sources.desktop import virtual_display
+from tests.system import test_indicator_notifications as notifications
+from tests.system.homes import typed_here
+from tests.system.test_indicator_notifications import click_notification, dunst, private_bus, until_displayed
+from tests.system.test_record_at_login import autostart, exit_code, home
+from tests.system.waiting import awaited
+
+__all__ = ["home"]
+pytestmark = pytest.mark.system
+
+
+@asynccontextmanager
+async def login(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[str, Path]]:
+    """Yield a display, and the file that lists its notifications."""
+    runtime = Path(os.environ["XDG_RUNTIME_DIR"])
+    async with (
+        virtual_display(800, 600) as display,
+        private_bus(runtime, monkeypatch),
+        dunst(display, runtime) as shown,
+    ):
+        monkeypatch.setenv("DISPLAY", display)
+        yield display, shown
+
+
+async def test_alerts_of_a_service_are_shown_as_text_until_the_logout(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create_home(home, None)
+    monkeypatch.setattr("node.jobs.start_at_login.served_home", home.path.resolve)
+    queue_alert(home, Alert("BackupLate", "<b>Zoë</b>\0 is away"))
+    start = partial(run_at_login, "start", None, home, Console(), pytest.fail)
+    async with trio.open_nursery() as nursery, login(monkeypatch) as (_, shown):
+        nursery.start_soon(trio.to_thread.run_sync, start)
+        await until_displayed(1)
+        assert await trio.to_thread.run_sync(alerts.test, Namespace(), home, Console()) == 0
+        await until_displayed(2)
+    assert "Lucid: there is no recent backup" in shown.read_text()
+    assert "&lt;b&gt;Zoë&lt;/b&gt; is away" in shown.read_text()
+
+
+@pytest.mark.long
+async def test_login_asks_for_the_keys_or_starts_the_node(
+    home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create_home(home, b"a horse in the rain")
+    (tmp_path / "phrase").write_text("a horse in the rain")
+    home.write_settings({"web_listen": ""})
+    monkeypatch.setenv("BROWSER", "true")
+    monkeypatch.setattr(notifications, "DUNST", notifications.DUNST.replace("click: allow", "Press Unlock"))
+    typed_here(home.path, "open", "--at-login")
+    async with login(monkeypatch) as (display, shown):
+        async with autostart(display):
+            await until_displayed(1)
+            assert "locked-keys" in failed_work(home)
+            await trio.sleep(4 * ARMING_S)
+            await click_notification(display)
+            await awaited("the unlock page", launcher_page().exists)
+        typed_here(home.path, "open", "--at-login", "--passphrase-file", str(tmp_path / "phrase"))
+        try:
+            async with autostart(display) as starter:
+                assert await exit_code(starter) == 0
+            assert (answers(home.path), "locked-keys" in failed_work(home)) == (True, False)
+            queue_alert(home, Alert("BackupLate", "the disk is away"))
+            await awaited("the notification", lambda: "the disk is away" in shown.read_text())
+        finally:
+            stop_daemon(home.path, 60)
