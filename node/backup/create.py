@@ -21,7 +21,7 @@ from node.backup.deletions.freeing import erase_without_snapshot, prune_without_
 from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
-from node.backup.destinations.inventory import Coverage, SessionInventory
+from node.backup.destinations.inventory import Coverage, SessionInventory, fetch_piece
 from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.destinations.locks import DestinationLocks, LockedError
 from node.backup.destinations.origin import write_origin
@@ -250,6 +250,8 @@ class _BackupRun:
         if not self._options.append_only:
             keep_reserve(store, uploader.size)
         sent = self._upload(uploader, recordings, progress)
+        for replaced in uploader.uploaded.keys() & damaged:  # a repair counts only if it can be read back
+            fetch_piece(series, store, replaced)
         has_vault = store_vault(series, store, self._source.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         # Applying a deletion to a snapshot subtracts the session's chunks, so the stored count includes them.
