@@ -188,7 +188,7 @@ class _Addition:
     def _fetch(self, file: Digest) -> tuple[Digest, bool]:
         for series, _ in self._locator.locate(file):
             with suppress(ObjectNotFoundError, ObjectChangedError):
-                self._chunks.put(file, series.get(self._store, series.chunk(file)))
+                self._chunks.put(file, memoryview(series.get(self._store, series.chunk(file))))
                 return file, True
         return file, False
 

@@ -1,0 +1,123 @@
+"""A restored data directory erases nothing elsewhere until it replaces its original."""
+
+import io
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+import trio
+
+from consensus.ids import Digest, SessionId
+from node.backup.restoring.trial import replace_original
+from node.cli import main
+from node.console import Console
+from node.health.status import protection_status
+from node.overlay.replica_protocol.host_messages import WithdrawChunk
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.queries import LEAVING
+from node.sessions.deletions.worker import DeletionWorker
+from node.sessions.index.annotations import Annotations
+from node.sessions.keys.key_restore_test import load_key_test
+from node.sessions.open_home import open_for_writing
+from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.tiers import offload_settings
+from node.store import Put
+from pipeline.clock import wall_ms
+from pipeline.proofs.deletion import Cause
+from tests.node.backup.machines import Machine, files_in
+
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture
+def session(machine: Machine) -> str:
+    recorded = machine.record()
+    assert machine.backup().code == 0
+    return recorded
+
+
+@pytest.fixture
+def trial(machine: Machine, session: str) -> Machine:
+    """A restore by a script that gave no answer."""
+    restored = machine.at("trial")
+    assert machine.backup("restore", restored.path, "--keys", machine.home.vault).result["trial"]
+    return restored
+
+
+def trial_findings(machine: Machine) -> list[str]:
+    return [code for code in protection_status(machine.home)["backup_warnings"] if "trial" in code]
+
+
+def test_deletion_waits_for_the_answer(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
+    before = files_in(disk)
+    remains = trial.run("delete", session, "--yes").result["remains"]
+    assert any(str(disk) in row["where"] and "replace-original" in row["until"] for row in remains)
+    assert (trial.backup().code, trial.backup("forget", "--before", "now", "--force").code) == (3, 2)
+    assert trial.run("backup", "replace-original").code == 2, "erasing needs a confirmation"
+    assert files_in(disk) == before
+    assert trial.run("backup", "replace-original", "--yes").result["deleted"] == [session]
+    assert not [name for name in files_in(disk) if "/chunks/" in name]
+    assert (trial.backup().code, trial_findings(trial)) == (0, [])
+
+
+def test_unanswered_restore_backs_up_without_displacing(machine: Machine, trial: Machine, disk: Path) -> None:
+    (original,) = machine.snapshots()
+    trial.home.write_settings({"backup_days": 1, "backup_weeks": 0, "backup_months": 0})
+    assert trial.backup().code == 0
+    assert machine.restore("first")[0].result["snapshot"] == original
+    before = files_in(disk)
+    later = trial.record()
+    assert trial.backup().code == 0
+    assert before.items() <= files_in(disk).items()
+    assert machine.restore("second")[1].plays(later)
+    newest = machine.backup().result["snapshot"]
+    assert machine.restore("third")[0].result["snapshot"] == newest
+    assert trial.backup().code == 3, "the original is evidently in use"
+
+
+@pytest.mark.parametrize(
+    ("answer", "findings", "code"), [("y", [], 0), ("n", ["backup.trial"], 3), ("", ["backup.trial_undecided"], 0)]
+)
+def test_terminal_asks(
+    machine: Machine, session: str, answer: str, findings: list[str], code: int, monkeypatch
+) -> None:
+    new = machine.at("new")
+    with monkeypatch.context() as patch:
+        patch.setattr(Console, "is_interactive", True)
+        patch.setattr("sys.stdin", io.StringIO(f"{answer}\n"))
+        words = ["--home", machine.path, "backup", "restore", new.path, "--keys", machine.home.vault, *machine.to]
+        assert main([*map(str, words)]) == 0
+    assert (trial_findings(new), new.backup().code) == (findings, code)
+
+
+def test_network_and_external_storage_wait_too(trial: Machine, session: str, tmp_path: Path) -> None:
+    home, replica = trial.home, Digest(bytes(32))
+    (external := tmp_path / "external").mkdir()
+    home.write_settings({"store_chunks_to": str(external), "store_chunks_here_gb": 0})
+    assert trial.run("store", "claim-chunks").code == 2
+
+    async def delete_and_replace() -> None:
+        async with open_for_writing(home, home.config(), trial.secrets) as opened:
+            await ChunkOffloader(
+                offload_settings(home), trial.secrets.identity_seed, opened.store, opened.chunks
+            ).run_once()
+            home.network.touch()
+            index, host = Annotations(opened.store, opened.chunks, trial.secrets), AsyncMock()
+            deletions = SessionDeleter(opened.library, index, wall_ms)
+            worker = DeletionWorker(host, deletions, Mock(), Mock())
+            await opened.store.commit([Put(LEAVING, (replica,), b"")])
+            await deletions.delete(SessionId(bytes.fromhex(session)), Cause.RETENTION)
+            for is_erased in (False, True):
+                assert await worker.release() == is_erased
+                await opened.remove_offloaded()
+                assert (index.has_deletions(), not files_in(external / "chunks")) == (is_erased, is_erased)
+                replace_original(home.backups)
+            host.request.assert_awaited_once_with(WithdrawChunk(replica))
+
+    trio.run(delete_and_replace)
+
+
+def test_restore_keeps_the_key_test(machine: Machine, session: str) -> None:
+    machine.run("keys", "check", "--from", machine.home.vault)
+    machine.backup()
+    assert load_key_test(machine.restore("new")[1].home.drill) == load_key_test(machine.home.drill) is not None
