@@ -1,6 +1,7 @@
 """A comparison of local sealed chunks with a destination: which are stored, which to upload, and which are lost."""
 
 from collections.abc import Callable, Container, Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -104,9 +105,11 @@ class RecordingBackup:
         self.incomplete = set(map(bytes.fromhex, saved.incomplete))
 
     def reusable(self, archives: dict[str, int], *, wanted: bool) -> SavedSurvey | None:
-        """Return what `survey` would find after this run, unless that is cheap or there is still something to do."""
+        """Return what `survey` would find after this run, unless that is cheap or saved, or something is left to do."""
+        if self._saved is not None:
+            return replace(self._saved, deleted_chunks=self.count_deleted()) if self.may_hold_deleted else None
         is_settled = not (self.faults.count or self._has_unrecorded or (wanted and self.incomplete))
-        if self._saved or not is_settled or len(self._chunk_files) < SAVED_FROM_CHUNKS:
+        if not is_settled or len(self._chunk_files) < SAVED_FROM_CHUNKS:
             return None
         incomplete = sorted(session.hex() for session in self.incomplete)
         left_out = 0 if wanted else self.pending_bytes

@@ -20,6 +20,7 @@ class RecordStoreState:
     rows: int
     offloaded: int
     awaiting_removal: int
+    awaiting_expiry: int
     move: StoreMove | None
     problem: str
     is_unreachable: bool
@@ -43,4 +44,5 @@ def store_status(home: Home) -> RecordStoreState:
         trouble = f"{home.store} is older than {home.redo}: {RECOVER_HINT}"
     chunks = chunks_of(home)
     offloaded, awaiting = sum(1 for _ in chunks.offloaded_digests()), sum(1 for _ in chunks.awaiting_removal())
-    return RecordStoreState(rows, offloaded, awaiting, move, trouble, is_unreachable)
+    expiring = sum(1 for _ in chunks.awaiting_expiry())
+    return RecordStoreState(rows, offloaded, awaiting, expiring, move, trouble, is_unreachable)

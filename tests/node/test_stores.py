@@ -14,7 +14,7 @@ pytestmark = pytest.mark.component
 
 
 def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, recorded: str) -> None:
-    nothing = {"moving": None, "trouble": "", "chunks_elsewhere": 0, "chunks_to_remove": 0}
+    nothing = {"moving": None, "trouble": "", "chunks_elsewhere": 0, "chunks_to_remove": 0, "chunks_in_old_versions": 0}
     assert typed("store", "status")[:2] == (0, {"at": "", "rows": ANY, **nothing})
     code, result, _ = typed("store", "move", "--to", url)
     assert (code, result["at"], result["brought"] > 5) == (0, url, True)

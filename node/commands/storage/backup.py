@@ -44,6 +44,7 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.runtime.startup import permanent_imports
 from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
@@ -104,7 +105,8 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
 
 def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a snapshot at one destination, or at all connected ones. Exit with 1 if one is incomplete."""
-    from node.lost_files import BACKUP_CHECKS
+    with permanent_imports():
+        from node.lost_files import BACKUP_CHECKS
 
     if _is_for_one_destination(args) or not home.settings.exists() or len(targets := connected_destinations(home)) < 2:
         return _with_destination(_back_up_to)(args, home, console)

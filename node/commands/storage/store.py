@@ -15,6 +15,7 @@ from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
 from node.home.replica_location import directory_of
+from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.storage import store_location
 from node.sessions.storage.replica_disk import claim_replica_directory
 from node.sessions.storage.tier_marker import TierRegistration
@@ -111,6 +112,10 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             "A running node removes them, "
             "or logs `chunks.not_removed` with the reason."
         )
+    if state.awaiting_expiry:
+        console.say(
+            f"The bucket may keep {format_count(state.awaiting_expiry, 'deleted chunk')} until {UNTIL_EXPIRED}."
+        )
     if state.is_unreachable:
         console.say(f"{state.problem}. Existing recordings can still be read, and new records are queued.")
     elif state.problem:
@@ -125,6 +130,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             "at": config.store_at,
             "rows": rows,
             "moving": moving,
+            "chunks_in_old_versions": state.awaiting_expiry,
             "trouble": state.problem,
             "chunks_elsewhere": elsewhere,
             "chunks_to_remove": undeleted,

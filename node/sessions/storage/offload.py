@@ -190,7 +190,7 @@ class ChunkOffloader:
         if is_due := occasion != self._removals_tried_for:
             self._removals_tried_for = occasion
             self._chunks.retry_removals()
-        if self._chunks.tidy(self._round.remove) or is_due:
+        if (self._chunks.tidy(self._round.remove) or is_due) and self._settings.may_erase():
             self._chunks.forget_expired(self._round.with_old_versions)
 
     async def _move_excess(self) -> None:
