@@ -20,7 +20,7 @@ from node.console import format_count, span
 from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
-from node.home.data_directory import Home, session_bus
+from node.home.data_directory import Home, may_notify_desktop, session_bus
 from node.ordinary_text import clean_line
 from pipeline.clock import wall_ms
 
@@ -91,7 +91,7 @@ def _most_important(alerts: list[Alert]) -> list[Alert]:
 
 def show_on_desktop(alerts: Sequence[Alert]) -> bool:
     """Show one notification for each alert, and return whether a notification server took them. Blocks."""
-    return trio.run(_show, alerts)
+    return may_notify_desktop() and trio.run(_show, alerts)
 
 
 async def _show(alerts: Sequence[Alert]) -> bool:

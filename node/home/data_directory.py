@@ -489,6 +489,11 @@ def session_bus() -> str:
     return os.environ.get("DBUS_SESSION_BUS_ADDRESS") or f"unix:path={_runtime_directory()}/bus"
 
 
+def may_notify_desktop() -> bool:
+    """Return whether this process belongs to a login or a systemd unit. One with an emptied environment does not."""
+    return any(map(os.environ.get, ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR", "INVOCATION_ID")))
+
+
 def pipewire_socket() -> str:
     """Return the path of the PipeWire daemon's socket."""
     folder = os.environ.get("PIPEWIRE_RUNTIME_DIR") or _runtime_directory()

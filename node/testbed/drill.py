@@ -181,7 +181,7 @@ class UpkeepDrill:
         self.done("installed_s", f"{package.name} is installed with dpkg in a container with systemd.")
         self.run_command("init", "--passphrase-file", PHRASE)
         self._write("torrc", self._torrc)
-        self._write("config.toml", f'[alerts]\nwebhook = "{self._receiver}"\n')
+        self._write("config.toml", f'[alerts]\ndesktop = false\nwebhook = "{self._receiver}"\n')
         self.run_command("network", "create", "drill", "--mode", "devnet", "--out", FILE, "--passphrase-file", PHRASE)
         self.run_command("network", "join", FILE)
         self.run_command("service", "install", "--passphrase-file", PHRASE, root=True)

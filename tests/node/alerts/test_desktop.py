@@ -1,7 +1,7 @@
 """Which alerts the desktop shows. tests/system/test_desktop_alerts.py has a real notification server."""
 
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -61,3 +61,12 @@ def test_desktop_is_on_by_default(settings: str, expected: list[str], server: Mo
     queue_alert(home, Alert("Test", "text"))
     ConfiguredAlertSender(home, "", SettingsFollower(home, home.config()), Path, EventLog()).flush()
     assert shown(server) == expected
+
+
+@pytest.mark.parametrize(("environment", "attempts"), [({}, 0), ({"INVOCATION_ID": "1"}, 1)])
+def test_only_a_service_guesses_the_bus(environment: dict[str, str], attempts: int) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.alerts.notification_bus.connect_bus", connect := AsyncMock(return_value=None))
+        patch.setattr("os.environ", environment)
+        assert not desktop.show_on_desktop([Alert("Test", "text")])
+    assert connect.call_count == attempts

@@ -47,6 +47,7 @@ def prepare(root):
     """Isolate this process from the user's session, and remove the costs that do not depend on a data directory."""
     for name in [name for name in os.environ if name.startswith(("XDG_", "LUCID_", "DBUS_")) or "DISPLAY" in name]:
         del os.environ[name]
+    os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"
     os.environ.update(HOME=str(root), XDG_RUNTIME_DIR=str(root), LUCID_PASSPHRASE_FILE=str(root / "passphrase"))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     for module in (vault, sign_in_factors):

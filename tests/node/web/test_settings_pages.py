@@ -264,7 +264,7 @@ async def test_log_has_the_new_values_of_settings_but_no_secret(ann: Operator, t
     sent = {"alerts_file": str(tmp_path / "alerts.log"), "alerts_webhook": f"http://{'a' * 56}.onion/secret"}
     assert (await ann.post("/settings", {"section": "alerts"} | sent))[0] == 303
     changed = LogFiles(ann.home.admin_log).last()["details"]["changed"]
-    assert set(changed.split()) == {f"alerts.file={sent['alerts_file']}", "alerts.webhook"}
+    assert set(changed.split()) == {f"alerts.file={sent['alerts_file']}", "alerts.webhook", "alerts.desktop=False"}
 
 
 async def test_previous_credentials_stay_if_the_settings_cannot_be_saved(ann: Operator, monkeypatch) -> None:
