@@ -67,8 +67,11 @@ class Owner:
         """The sessions whose backup is damaged."""
         self.done = Counter()
         self._restored = None
+        self.set_up()
+
+    def set_up(self):
         self.run("init")
-        machine.home.write_settings({"retention": f"{RETENTION_DAYS} days"})
+        self.machine.home.write_settings({"retention": f"{RETENTION_DAYS} days"})
 
     def run(self, *words, code=0, on=None):
         outcome = (on or self.machine).run(*words)

@@ -14,6 +14,7 @@ from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine
 from tests.node.backup.servers import KEYS, bucket, rclone
 from tests.node.lifecycle.model import ACTIONS, Owner
+from tests.node.lifecycle.unattended import UNATTENDED_ACTIONS, AbsentOwner
 
 pytestmark = pytest.mark.component
 
@@ -22,11 +23,11 @@ pytestmark = pytest.mark.component
 def new_owner(tmp_path, capsys, monkeypatch):
     (tmp_path / "passphrase").write_text("correct horse battery staple\n")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
-    clock, real = SimpleNamespace(day=0), time.time_ns
-    monkeypatch.setattr("time.time_ns", lambda: real() + clock.day * 86_400 * 10**9)
+    clock, real = SimpleNamespace(day=0, minute=0), time.time_ns
+    monkeypatch.setattr("time.time_ns", lambda: real() + (clock.day * 1440 + clock.minute) * 60 * 10**9)
     with ExitStack() as stack:
 
-        def start(destination, seed):
+        def start(destination, seed, kind=Owner):
             # Memory is the only other disk that every machine has.
             disk = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
             to, store = ("--to", disk), DirectoryObjectStore(disk)
@@ -35,9 +36,21 @@ def new_owner(tmp_path, capsys, monkeypatch):
                 (tmp_path / "bucket.keys").write_text(f"{KEYS.access}\n{KEYS.secret}\n")
                 to = ("--to", f"http://127.0.0.1:{port}/bucket", "--keys-file", tmp_path / "bucket.keys")
                 store = stack.enter_context(closing(bucket(port)))
-            return Owner(Machine(tmp_path / "home", to, capsys), store, clock, Random(seed))
+            return kind(Machine(tmp_path / "home", to, capsys), store, clock, Random(seed))
 
         yield start
+
+
+@pytest.fixture
+def absent_owner(new_owner, monkeypatch):
+    def start(seed):
+        monkeypatch.delenv("LUCID_PASSPHRASE_FILE")
+        monkeypatch.setattr("node.home.disks.mounted_disks", list)
+        owner, write = new_owner("directory", seed, AbsentOwner), DirectoryObjectStore.put
+        monkeypatch.setattr(DirectoryObjectStore, "put", lambda *arguments: owner.put(write, *arguments))
+        return owner
+
+    return start
 
 
 def play(owner, actions):
@@ -49,8 +62,8 @@ def play(owner, actions):
             raise
 
 
-def shuffled(seed, rounds):
-    actions = [action for action, weight in ACTIONS.items() for _ in range(weight * rounds)]
+def shuffled(seed, rounds, weights=ACTIONS):
+    actions = [action for action, weight in weights.items() for _ in range(weight * rounds)]
     Random(seed).shuffle(actions)
     return actions
 
@@ -93,4 +106,33 @@ def test_random_actions_find_a_planted_fault(new_owner, monkeypatch, fault):
 @pytest.mark.parametrize("seed", range(40))
 def test_many_random_actions(new_owner, destination, seed):
     play(owner := new_owner(destination, seed), shuffled(seed, 2))
+    assert owner.deleted
+
+
+def test_unattended_disks(absent_owner):
+    play(owner := absent_owner(1), ["record", "swap", *shuffled(1, 1, UNATTENDED_ACTIONS)])
+    assert set(owner.done) == set(UNATTENDED_ACTIONS)
+
+
+UNATTENDED_FAULTS = {
+    "absent disks are forgotten": ("sessions.deletions.remains.possible_copies", lambda *_: [], "name"),
+    "returning disks are not checked": ("backup.checks.due.is_check_due", lambda *_: False, "was not checked"),
+    "nothing is overdue": ("upkeep.problems.overdue_work", lambda *_: [], "no alert"),
+    "a trial erases": ("backup.erasure.may_erase_elsewhere", lambda *_: True, "trial does not|cannot be restored"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", UNATTENDED_FAULTS)
+def test_unattended_disks_reveal_a_planted_fault(absent_owner, monkeypatch, fault):
+    target, replacement, symptom = UNATTENDED_FAULTS[fault]
+    monkeypatch.setattr(f"node.{target}", replacement)
+    with pytest.raises(AssertionError, match=symptom):
+        play(absent_owner(2), shuffled(2, 3, UNATTENDED_ACTIONS))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(20))
+def test_many_unattended_disks(absent_owner, seed):
+    play(owner := absent_owner(seed), shuffled(seed, 2, UNATTENDED_ACTIONS))
     assert owner.deleted
