@@ -226,7 +226,7 @@ class UpkeepDrill:
     def restore(self, session: str) -> DaemonStatus:
         """Restore the data directory from the backup, start the service, check the recording, and return the status."""
         opened = ("--passphrase-file", PHRASE)
-        self.run_command("backup", "restore", HOME, "--from", BACKUP, *opened)
+        self.run_command("backup", "restore", HOME, "--from", BACKUP, "--replace-original", *opened)
         self._machine.run("systemctl", "start", NAME)
         status = self.wait_for_tor()
         self.run_command("verify", session)

@@ -19,7 +19,7 @@ from node.backup.destinations.inventory import Coverage, SessionInventory, manif
 from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import ObjectChangedError
-from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, read_catalog, snapshot_id
+from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.local_lock import erasure_lock
 from node.backup.paths import BackupPaths
@@ -91,12 +91,17 @@ class _Addition:
         self._chunks = chunks_of(home)
         self._locator = ChunkLocator(store, secrets)
         self._result = AddedSessions()
+        self._covered = SessionInventory()
+        """The sessions of the snapshots that have been added."""
 
     def run(self) -> AddedSessions:
         result = self._result
         catalog = read_catalog(self._store, self._secrets, result.faults.append)
         if not catalog.readable:
-            raise no_snapshot(catalog)
+            raise UnavailableError(
+                f"{self._store.title} has no intact snapshot that this node's keys open: check the path. If the backup "
+                "has a newer master key, add that first with `lucid-node keys import FILE`"
+            )
         if self._store.names(catalog.series[0].rotated):
             result.faults.append(
                 "the backups continue under a newer master key: add it first with `lucid-node keys import FILE`"
@@ -120,10 +125,10 @@ class _Addition:
             return inventory, sessions_in(reader, DELETIONS)
 
     def _needed(self, catalog: SnapshotCatalog) -> Iterator[StoredSnapshot]:
-        """Yield the newest snapshot and, once that is added, each older one with further sessions."""
+        """Yield the newest snapshot, and each older one with sessions that the later ones lack."""
         newest, *older = reversed(catalog.readable.values())
         yield newest
-        coverage = Coverage(self._store, self._library()[0], newest.series, replace(newest.copy, pieces=()), 0)
+        coverage = Coverage(self._store, self._covered, newest.series, replace(newest.copy, pieces=()), 0)
         for snapshot in older:
             if coverage.compare(snapshot.series, snapshot.copy).extra:
                 yield snapshot
@@ -154,6 +159,7 @@ class _Addition:
         self._fetch_recordings(rows, skipped=deleted | differing)
         self._write_files(rows)
         self._import(rows)
+        self._covered.merge(rows.inventory)
 
     def _remember(self, snapshot: StoredSnapshot, rows: MissingRows, earlier: list[str]) -> None:
         """Record that the destination has these sessions, so that `delete` names it and reaches it."""

@@ -7,6 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from node.sessions.index.annotations import read_index
+from node.sessions.read_home import open_for_reading
 from tests.node.backup.machines import Machine, flip_a_bit
 
 pytestmark = pytest.mark.component
@@ -30,8 +32,9 @@ def test_newer_disk_is_merged(machine: Machine, tmp_path: Path) -> None:
     assert (code, result["added"], result["deleted"]) == (0, sorted([held, added]), [deleted_there])
     assert all(map(library.plays, (own, held, added)))
     assert not any(map(library.plays, (deleted_here, deleted_there, short_lived)))
-    assert "new label" in str(library.run("label", added))
-    assert "forgotten label" not in str(library.run("label", deleted_here))
+    with open_for_reading(library.home.records) as reader:
+        index = read_index(library.secrets.masters, [body for _, body in reader.scan("index")])
+    assert [entry.label for entry in index.entries().values() if entry.label] == ["new label"]
     assert (library.run("delete", held, "--yes").code, library.run("scrub").code) == (1, 0)
     assert library.run("backup", "add-sessions", "--from", newer).result["added"] == []
 
@@ -67,3 +70,14 @@ def test_deletions_of_a_trial_are_not_imported(machine: Machine, tmp_path: Path)
     (own := tmp_path / "own").mkdir()
     assert trial.run("backup", "--to", own).code == 0
     assert (machine.run("backup", "add-sessions", "--from", own).code, machine.plays(session)) == (1, True)
+
+
+def test_newer_master_key_is_asked_for(machine: Machine, disk: Path) -> None:
+    library = machine.clone("library")
+    assert machine.run("keys", "rotate").code == 0
+    session = machine.record()
+    machine.backup()
+    code, _, errors = library.run("backup", "add-sessions", "--from", disk)
+    assert (code, "keys import" in errors) == (3, True)
+    assert library.run("keys", "import", machine.home.vault).code == 0
+    assert library.run("backup", "add-sessions", "--from", disk).result["added"] == [session]
