@@ -81,7 +81,7 @@ def forget(
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
-            _update_receipt(paths, catalog, going, pruner.coverage)
+            _update_receipt(paths, known.key, catalog, going, pruner.coverage)
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
             kept += _sweep(pruner, store, affected, forced=series if force else unreadable)
@@ -114,9 +114,11 @@ def _last_with_holds(catalog: SnapshotCatalog, secrets: Secrets, going: Collecti
     return kept
 
 
-def _update_receipt(paths: BackupPaths, catalog: SnapshotCatalog, going: Collection[str], newest: Coverage) -> None:
+def _update_receipt(
+    paths: BackupPaths, key: str, catalog: SnapshotCatalog, going: Collection[str], newest: Coverage
+) -> None:
     """If the snapshot that the receipt describes is about to go, promise only what the newest remaining one has."""
-    receipt = load_receipt(paths.state, catalog.store.title)
+    receipt = load_receipt(paths.state, key)
     staying = [snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going]
     if receipt is not None and receipt.made not in staying:
         complete = receipt.complete & newest.inventory.closed()

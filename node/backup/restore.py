@@ -26,6 +26,7 @@ from node.backup.destinations.destination import DestinationKey, register
 from node.backup.destinations.inventory import END, WITH_RECORDINGS
 from node.backup.destinations.listing import list_chunks
 from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.destinations.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
 from node.backup.destinations.vaults import OpenedSeries
@@ -162,7 +163,10 @@ def restore_home(
         warn(warning)
     with explain_os_errors(f"{target.backups} cannot be written"):
         answer_trial(target.backups, replaces_original=request.replaces_original)
-    if request.append_only and (receipt := load_receipt(target.backups, store.title)) is not None:
+    if (
+        request.append_only
+        and (receipt := load_receipt(target.backups, key_at(target.backups, store.title))) is not None
+    ):
         save_receipt(target.backups, replace(receipt, append_only=True))
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))

@@ -8,6 +8,7 @@ import json
 import os
 import re
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -16,7 +17,7 @@ from typing import Final, TypedDict
 from blake3 import blake3
 
 from node.control.schema import json_as
-from node.files.state_file import OnDamage, StateFile
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from pipeline import durable
 
 FILE_NAME: Final = "named-destinations"
@@ -147,8 +148,9 @@ def save_destinations(state: Path, destinations: list[Destination]) -> None:
     state.mkdir(mode=0o700, exist_ok=True)
     # With the marker IDs, receipts stay with their disks even if the list is lost.
     markers = {location_of(each.key): each.marker for each in destinations if each.marker}
-    if DESTINATION_IDS.read(state / "destinations") != markers:
-        durable.replace(state / "destinations", json.dumps(markers).encode())
+    with suppress(DamagedFileError):  # `doctor` names it, and it may be the only trace of a destination
+        if DESTINATION_IDS.read_strictly(state / "destinations") != markers:
+            durable.replace(state / "destinations", json.dumps(markers).encode())
     if NAMED_DESTINATIONS.read_strictly(state / FILE_NAME) != destinations:
         durable.replace(state / FILE_NAME, json.dumps([asdict(each) for each in destinations]).encode())
 

@@ -21,6 +21,7 @@ from node.backup.destinations.connection import (
 )
 from node.backup.destinations.manage import add_destination
 from node.backup.destinations.origin import read_origin
+from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.rotation import back_up_connected
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
@@ -45,6 +46,7 @@ from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.runtime.startup import permanent_imports
+from node.sessions.backup_destinations import location_of
 from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
@@ -140,6 +142,9 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
     """Add a destination to the automatic backups, and make its first one."""
     home.check()
     refuse_new_directory_inside(store, home.path)
+    is_another = location_of(home.config().backup_to or store.title) != location_of(store.title)
+    if "append_only" not in args and is_another and not key_at(home.backups, store.title):
+        args.append_only = False  # the setting describes backup.to
     config = _settings(args, home)
     secrets = unlock(home, args.passphrase_file)
     if isinstance(store, DirectoryObjectStore):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from node.backup.destinations.manage import add_destination
-from node.backup.destinations.presence import backup_targets, connected_disks
+from node.backup.destinations.presence import all_destinations, backup_targets, connected_disks
 from node.backup.destinations.rotation import back_up_connected
 from node.backup.erasure import erase_from_backups
 from node.health.status import protection_status
@@ -94,6 +94,14 @@ def test_empty_mount_point_is_left_alone(machine: Machine, disk: Path, monkeypat
     assert (files_in(disk), listed(machine, "sessions")) == ({}, {"Blue": 1, "Green": 0, "Red": 1})
     swap(disk, "empty", "green")
     assert (back_up(machine), list(disk.glob("new-*"))) == (["Green"], [])
+
+
+@pytest.mark.usefixtures("session")
+def test_forgetting_a_snapshot_changes_only_the_receipt_of_its_disk(machine: Machine) -> None:
+    machine.record()
+    newest = machine.backup("--append-only").result["snapshot"]
+    assert machine.backup("forget", "--snapshot", newest, "--force").code == 0
+    assert listed(machine, "sessions") == {"Blue": 1, "Red": 1}
 
 
 def test_disk_is_found_at_another_mount_point(
@@ -191,3 +199,5 @@ def test_bucket_keeps_its_own_options_and_failure(cloud: Machine, server: FakeS3
     cloud.run("backup", "retire", "Disk 1")
     assert (cloud.home.config().backup_to, cloud.home.config().backup_append_only) == (server.url, True)
     assert cloud.run("backup", "add", "Cloud").code == 0, "adding it again starts over"
+    assert cloud.run("backup", "add", disk.with_name("another")).code == 0
+    assert [each.name for each in all_destinations(cloud.home.backups) if each.append_only] == ["Cloud"]
