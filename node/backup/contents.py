@@ -19,7 +19,6 @@ from node.console import size
 from node.exits import reason
 from node.sessions.parts import SNAPSHOT_TABLES
 from node.store import Key
-from node.store.reading import Reader
 from node.store.rows import decode, encode
 
 FILE = b"F"
@@ -154,14 +153,14 @@ def _files_below(folder: str, excluded: Collection[str], faults: list[str], link
                 yield from _files_below(path, excluded, faults, links | {target})
 
 
-def records(reader: Reader, *, chain: bool) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
-    """Return batches of rows from one consistent view. `chain` includes the blockchain, which peers also have."""
+def snapshot_tables(*, chain: bool) -> list[str]:
+    """Return the tables that a snapshot has. `chain` includes the blockchain, which peers also have."""
     tables = TABLES
     if chain:
         from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # slow import (0.3 s)
 
         tables |= (READ_AT_START | READ_LATER) - {"journal"}
-    return reader.snapshot_batches(sorted(tables))
+    return sorted(tables)
 
 
 def record_key(table: str, key: Key) -> bytes:

@@ -15,7 +15,7 @@ from typing import BinaryIO, Final
 
 from consensus.ids import Digest, SessionId
 from consensus.records import pack
-from node.backup.contents import PieceWriter, file_key, records, write_files
+from node.backup.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
 from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
@@ -29,7 +29,6 @@ from node.backup.destinations.presence import key_at
 from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.destinations.reserve import keep_reserve
 from node.backup.destinations.snapshots import StoredSnapshot
-from node.backup.destinations.surveys import SurveyCache
 from node.backup.destinations.vaults import store_vault
 from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import save_check, update_backup_status
@@ -40,6 +39,8 @@ from node.backup.prune import Pruner, compare_all
 from node.backup.receipts import write_receipt
 from node.backup.recordings import RecordingBackup
 from node.backup.restoring.trial import check_may_back_up
+from node.backup.reuse.surveys import SurveyCache
+from node.backup.reuse.tables import TableWriter, listing_writer
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
@@ -384,10 +385,8 @@ class _BackupRun:
         self._write_files(pieces, excluded)
         if reader is not None:
             self._check_redo_log(reader)
-            for table, rows in records(reader, chain=options.chain):
-                inventory.observe_records(table, rows)
-                self._surveys.add_rows(table, pieces.add_records(rows))
-            pieces.end()
+            tables = TableWriter(self._known, local.records.redo, uploader, self._at)
+            tables.write(reader, snapshot_tables(chain=options.chain), inventory, self._surveys)
         files = local.open_chunks()
         recordings = RecordingBackup(self._paths, files, local.journals, reader, self._store, stored, self._deleted)
         self._surveys.add_files(files.directories)
@@ -414,17 +413,12 @@ class _BackupRun:
         self, reader: Reader | None, uploader: PieceUploader, recordings: RecordingBackup, inventory: SessionInventory
     ) -> None:
         """Compare every chunk with the destination, look for lost records, and add the metadata archives."""
-
-        def add_archives(piece: bytes) -> None:
-            uploader.add(piece)
-            self._archives[uploader.digests[-1].hex()] = len(piece)
-
         recordings.survey(inventory.sessions, wanted=bool(self._options.chunks), has_network=self._has_network)
         self._broken = set() if reader is None else sessions_missing_records(reader).intersection(inventory.sessions)
         for session in sorted(self._broken):
             inventory.sessions[session] = b""  # as if open, so that no snapshot with all its records is pruned
             recordings.faults.add(f"records of session {session.hex()} are lost: restore an earlier snapshot")
-        recordings.write_metadata_archives(PieceWriter(add_archives))
+        recordings.write_metadata_archives(listing_writer(uploader, self._archives))
 
     def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: ProgressCallback) -> int:
         """Upload the missing records and recordings, and return the number of bytes stored."""

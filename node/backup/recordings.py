@@ -14,9 +14,9 @@ from consensus.records import unpack
 from node.backup.contents import PieceWriter, file_key
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
-from node.backup.destinations.surveys import SAVED_FROM_CHUNKS, SavedSurvey
 from node.backup.destinations.workers import as_finished
 from node.backup.paths import BackupPaths
+from node.backup.reuse.surveys import SAVED_FROM_CHUNKS, SavedSurvey
 from node.console import format_count
 from node.exits import reason
 from node.home import mounts

@@ -8,7 +8,7 @@ import contextlib
 import errno
 import os
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
 from pathlib import Path
@@ -158,16 +158,25 @@ class Reader:
 
     def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
-        for _, rows in self.snapshot_batches(tables):
-            yield from rows
-
-    def snapshot_batches(self, tables: Sequence[str]) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
-        """Yield the rows of `snapshot_rows` a few at a time, with their table, which is several times as fast."""
-        with self._begin() as txn, _translating_errors():
+        with self.snapshot() as batches:
             for table in tables:
-                for rows in _batches(txn, interval(table, (), None, reverse=False).low):
-                    self._residency.touched(4)  # neighbouring rows share their pages
-                    yield table, rows
+                for rows in batches(table):
+                    yield from rows
+
+    @contextlib.contextmanager
+    def snapshot(self) -> Iterator[Callable[[str], Iterator[list[tuple[bytes, bytes]]]]]:
+        """Hold one snapshot, and yield a function that reads the encoded rows of a table a few at a time."""
+
+        def batches(table: str) -> Iterator[list[tuple[bytes, bytes]]]:
+            prefix = row_key(table, ())
+            cursor = txn.cursor()
+            following = cursor.iternext() if cursor.set_range(prefix) else iter(())
+            while rows := [row for row in islice(following, _BATCH_ROWS) if row[0].startswith(prefix)]:
+                self._residency.touched(4)  # neighbouring rows share their pages
+                yield rows
+
+        with self._begin() as txn, _translating_errors():
+            yield batches
 
     def _begin(self) -> "lmdb.Transaction[bytes]":
         try:
@@ -175,14 +184,6 @@ class Reader:
         except lmdb.MapResizedError:
             self._env.set_mapsize(0)  # the writer's map has grown past ours: take over its size
             return self._env.begin()
-
-
-def _batches(txn: "lmdb.Transaction[bytes]", prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-    """Yield the rows whose keys have a prefix, until a batch has none."""
-    cursor = txn.cursor()
-    following = cursor.iternext() if cursor.set_range(prefix) else iter(())
-    while rows := [row for row in islice(following, _BATCH_ROWS) if row[0].startswith(prefix)]:
-        yield rows
 
 
 def _key(row: bytes) -> Key:

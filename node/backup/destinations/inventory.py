@@ -26,6 +26,7 @@ from node.store.rows import decode, encode
 ENTRY = b"I"
 END = b"J"
 WITH_RECORDINGS: Final = b"\x01"
+INVENTORY_TABLES: Final = frozenset({"sessions", "manifests"})
 _SESSIONS: Final = RECORD + encode(("sessions",))
 _MANIFESTS: Final = RECORD + encode(("manifests",))
 
@@ -44,7 +45,7 @@ class SessionInventory:
 
     def observe_records(self, table: str, rows: list[tuple[bytes, bytes]]) -> None:
         """Add the sessions of a batch of the store's rows."""
-        if table in {"sessions", "manifests"}:
+        if table in INVENTORY_TABLES:
             for key, value in rows:
                 self.observe(RECORD + key, value)
 

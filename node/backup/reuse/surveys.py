@@ -1,7 +1,7 @@
 """The result of comparing a large data directory's chunks with a destination, saved for the next run.
 
 The comparison decodes every chunk's record, which is most of the cost of a run with nothing new. Its result is reused
-only for the same inputs, and these are compared by content, so no clock or change counter has to be right.
+only for the same inputs: the snapshot's records, the names of the local files, and the chunks at the destination.
 """
 
 import json
@@ -49,7 +49,7 @@ class SurveyCache:
         self._is_readable = True
 
     def add_rows(self, table: str, packed: bytes) -> None:
-        """Add rows of the store."""
+        """Add rows of the store, or the digests of their pieces."""
         if table in _TABLES:
             self._inputs.update(packed)
 
