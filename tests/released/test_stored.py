@@ -133,7 +133,7 @@ def test_deletion_rewrites_a_released_snapshot(stored: Path) -> None:
     owner = stored / "owner"
     opens, to = ("--passphrase-file", owner / "passphrase"), ("--to", owner / "backup")
     first, second = (("--home", stored / name, *opens) for name in ("first", "second"))
-    before = run_cli(*first, "backup", "restore", first[1], *to)
+    before = run_cli(*first, "backup", "restore", first[1], *to, "--replace-original")
     rows = json.loads(json.dumps(run_cli(*first, "sessions")["sessions"]))
     labelled = next(row for row in rows if row["label"] and row["state"] != "deleted")
     if labelled["legal_hold"]:

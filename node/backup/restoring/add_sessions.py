@@ -8,6 +8,7 @@ A session thus appears complete and with its legal holds, or not at all. Another
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
@@ -46,6 +47,11 @@ from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.stores import NoSpaceError
+
+_IMPORT_KEYS: Final = (
+    "run `lucid-node keys import --update FILE` first, with a newer key export or the newest file in the backup's "
+    "directory `keys`"
+)
 
 
 @dataclass(slots=True)
@@ -100,12 +106,10 @@ class _Addition:
         if not catalog.readable:
             raise UnavailableError(
                 f"{self._store.title} has no intact snapshot that this node's keys open: check the path. If the backup "
-                "has a newer master key, add that first with `lucid-node keys import FILE`"
+                f"has a newer master key, {_IMPORT_KEYS}"
             )
         if self._store.names(catalog.series[0].rotated):
-            result.faults.append(
-                "the backups continue under a newer master key: add it first with `lucid-node keys import FILE`"
-            )
+            result.faults.append(f"the backups continue under a newer master key: {_IMPORT_KEYS}")
         for snapshot in self._needed(catalog):
             try:
                 self._add_snapshot(snapshot)

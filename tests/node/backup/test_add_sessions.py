@@ -79,5 +79,5 @@ def test_newer_master_key_is_asked_for(machine: Machine, disk: Path) -> None:
     machine.backup()
     code, _, errors = library.run("backup", "add-sessions", "--from", disk)
     assert (code, "keys import" in errors) == (3, True)
-    assert library.run("keys", "import", machine.home.vault).code == 0
+    assert library.run("keys", "import", "--update", machine.home.vault).code == 0
     assert library.run("backup", "add-sessions", "--from", disk).result["added"] == [session]
