@@ -58,6 +58,8 @@ class BackupApi:
         result: calls.BackupsResult = {"doing": doing}
         if doing is not None and (run := upkeep.running.get(doing)) and run.progress[1]:
             result["progress"] = list(run.progress)
+        if Job.READ_BACK in upkeep.running:
+            result["is_reading_back"] = True
         for test in _TESTS:
             if (outcome := upkeep.outcomes.get(test)) and outcome.obstacle:
                 result["test_error"] = outcome.obstacle

@@ -33,6 +33,7 @@ class BackupsResult(TypedDict):
     doing: Annotated[str | None, "The job that is running or queued."]
     progress: NotRequired[Annotated[list[int], "How much of that job is done, and its total, once that is known."]]
     test_error: NotRequired[Annotated[str, "Why the last requested restore test could not run."]]
+    is_reading_back: NotRequired[Annotated[bool, "Present while the daily check is running."]]
     erasures: NotRequired[Annotated[list[ErasureRow], "The result of `erase`."]]
 
 

@@ -11,6 +11,7 @@ from node.backup.calls import BACKUPS, BackupsArguments, BackupsResult
 from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summary
 from node.backup.destinations.cache import read_cached_snapshots
 from node.backup.destinations.manage import DestinationStatus, list_destinations
+from node.backup.destinations.presence import backup_targets
 from node.backup.destinations.repository import HomeCopy
 from node.backup.last_run import SCRUB, incomplete_warning, load_backup_status, load_failed_checks, overdue_warning
 from node.backup.options import effective_config
@@ -86,10 +87,14 @@ def _view_of(home: Home, status: DestinationStatus) -> _DestinationView:
 
 def _form_values(home: Home, folder: str | None) -> dict[str, object]:
     """Return what an operator needs to choose a destination. `folder` is the one that the picker has opened. Blocks."""
+    in_use = backup_targets(home.backups, home.config().backup_to).values()
+    login = None
+    with suppress(CommandError):  # `doctor` names an unusable vault, and this page is needed most then
+        login = login_start(home)
     return group_forms(home, "/backups") | {
         "config": effective_config(home),
-        "login": login_start(home),
-        "places": backup_places(home.path),
+        "login": login,
+        "places": [place for place in backup_places(home.path) if str(place.folder) not in in_use],
         "browsed": None if folder is None else browse(folder, for_new_backup=True),
     }
 

@@ -95,7 +95,7 @@ async def change_vault_passphrase(request: Request, ask: DaemonClientDep, sent: 
     """Change the passphrase of the keys, and show which backups it opens."""
     asked = ChangePassphraseArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     change = await ask(CHANGE_PASSPHRASE, asked)
-    return page(request, "keys.html", await ask.run_in_thread(keys), change=change)
+    return page(request, "keys.html", await ask.run_in_thread(keys), change=change, path="/keys")
 
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE), logs("check keys")])

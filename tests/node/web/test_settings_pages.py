@@ -353,6 +353,7 @@ async def test_a_disk_is_picked_from_the_list_or_browsed_to(ann: Operator, tmp_p
     ):
         assert (await ann.post("/settings/backups", {"kind": "directory", **fields}))[0] == 303
         assert connected_destinations(ann.home)[-1].backup_to == f"{disk}/{folder}"
+    assert 'name="place"' not in (await ann.client.get("/backups")).text, "adding it again would only rename it"
     status, page = await ann.post("/settings/backups", {"kind": "directory", "to": "usb"})
     assert (status, 'name="to" value="usb"' in page, 'id="refusal-to"' in page) == (400, True, True)
     await signed_in(ann.client, ann.accounts, "reviewer")
