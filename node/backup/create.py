@@ -18,6 +18,7 @@ from consensus.records import pack
 from node.backup.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
+from node.backup.deletions.old_versions import note_versioning
 from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
@@ -45,7 +46,7 @@ from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
-from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE, has_versioning
+from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
@@ -187,8 +188,7 @@ def back_up(
                     erase_without_snapshot(paths.state, new_eraser(), known)
                 if is_last:
                     raise
-        if has_versioning(store):
-            known.save_note(VERSIONING_NOTE, [store.title])
+    note_versioning(store, known)  # the answer to the lock's removal may be the only sign
     return replace(made, warnings=(*warnings, *made.warnings))
 
 

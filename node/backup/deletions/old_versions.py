@@ -13,9 +13,15 @@ from consensus.ids import SessionId
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.repository import SnapshotSeries
 from node.objectstore.backends import ObjectStore
-from node.objectstore.versions import VersionedStore, may_keep_versions
+from node.objectstore.versions import VERSIONING_NOTE, VersionedStore, has_versioning, may_keep_versions
 
 _NOTE: Final = "old-versions"
+
+
+def note_versioning(store: ObjectStore, known: DestinationCache) -> None:
+    """Record that a bucket has versioning, for those who cannot ask it. Versioning can never be turned off."""
+    if has_versioning(store):
+        known.save_note(VERSIONING_NOTE, [store.title])
 
 
 def find_in_old_versions(
@@ -24,6 +30,7 @@ def find_in_old_versions(
     """Return those of some erased sessions that may remain. Raises DeleteRefusedError, UnavailableError."""
     if not erased or not may_keep_versions(store):
         return frozenset()
+    note_versioning(store, known)
     entries = known.read_note(_NOTE)
     new = {session.hex() for session in erased}.difference(entries)
     if not new and store.old_versions(entries[0]):  # one request instead of a listing of the whole bucket
