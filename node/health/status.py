@@ -320,7 +320,8 @@ def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
 def _deleted_copies(copies: list[BackupReceipt]) -> Iterator[Finding]:
     warnings = []
     for copy in copies:
-        remedy = f"back up there again{' with --no-append-only' if copy.append_only else ''}"
+        remedy = "" if copy.destination.is_bucket else "connect its disk and "
+        remedy += f"back up there again{' with --no-append-only' if copy.append_only else ''}"
         if copy.destination.is_retired:
             retire = f"lucid-node backup retire {shell_word(copy.destination.name)} --destroyed"
             remedy += f", or run `{retire}` if it no longer exists"

@@ -91,6 +91,8 @@ def identify(
     `init` is set.
     """
     sighting = _Sighting(status_directory, secrets, store, known)
+    was_marked = any(each.marker and each.key == known.key for each in sighting.destinations)
+    earlier = set() if was_marked else known.cached_snapshots()  # releases without markers kept only this cache
     sighting.bind()
     is_unexpected = bool(sighting.marker and sighting.seen_here) and known.destination not in sighting.destinations
     if sighting.has_vanished():
@@ -101,8 +103,8 @@ def identify(
                 "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
             )
         sighting.start_over()
-    elif not known.destination.marker:
-        known.claim(sorted(known.cached_snapshots()))  # earlier releases had no marker and kept only this cache
+    else:
+        known.claim(sorted(earlier))
     sighting.mark()
     sighting.save()
     if is_unexpected:

@@ -117,10 +117,10 @@ def rename_destination(home: Home, wanted: str, name: str) -> Destination:
     """Rename the destination with a name or key. Raises UsageError, UnavailableError."""
     with backup_lock(BackupPaths.of(home)):
         listed = all_destinations(home.backups)
-        found = find_destination(home, wanted)
-        if found not in listed:
-            raise UsageError(f"{found.location} has not been used yet: back up there first")
-        renamed = replace(found, name=_valid_name(listed, found, name))
+        destination = find_destination(home, wanted)
+        if destination not in listed:
+            raise UsageError(f"{destination.location} has not been used yet: back up there first")
+        renamed = replace(destination, name=_valid_name(listed, destination, name))
         _save(home, with_destination(listed, renamed))
     return renamed
 
@@ -133,17 +133,17 @@ def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> D
     """
     with backup_lock(BackupPaths.of(home)):
         listed = all_destinations(home.backups)
-        found = find_destination(home, wanted)
-        if destroyed and not found.is_new and found.key in connected_disks(home.backups):
-            raise UsageError(f"{found.label} is connected and still has its backup: remove those files first")
-        others = [each for each in listed if each.key != found.key]
-        _replace_in_settings(home, found, others)
-        retired = replace(found, is_retired=True)
-        if found in listed and not (destroyed or found.is_new):
+        destination = find_destination(home, wanted)
+        if destroyed and not destination.is_new and destination.key in connected_disks(home.backups):
+            raise UsageError(f"{destination.label} is connected and still has its backup: remove those files first")
+        others = [each for each in listed if each.key != destination.key]
+        _replace_in_settings(home, destination, others)
+        retired = replace(destination, is_retired=True)
+        if destination in listed and not (destroyed or destination.is_new):
             _save(home, with_destination(listed, retired))
         else:
             _save(home, others)
-            drop_results(home.backups, found.key)
+            drop_results(home.backups, destination.key)
         _show_newest_status(home, [each for each in others if not each.is_retired])
     return retired
 

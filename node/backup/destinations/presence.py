@@ -25,9 +25,9 @@ _TAG_READ_BYTES: Final = 256
 def all_destinations(state: Path) -> list[Destination]:
     """Return every destination that this node has used or added, including the retired ones."""
     destinations = load_destinations(state, (receipt.key for receipt in load_receipts(state)))
-    place = load_backup_status(state).place  # all that a release without receipts and markers has left
-    if place and not any(each.was_at(place) for each in destinations):
-        destinations.append(new_destination(destinations, place))
+    last_used = load_backup_status(state).place  # all that a release without receipts and markers has left
+    if last_used and not any(each.was_at(last_used) for each in destinations):
+        destinations.append(new_destination(destinations, last_used))
     return destinations
 
 
@@ -42,22 +42,22 @@ def find_disks(destinations: list[Destination]) -> dict[str, str]:
     A backup at a known location that only the keys can identify gets the key that a new destination would have.
     """
     wanted = [each for each in destinations if not each.is_bucket]
-    found = {each.key: each.location for each in wanted if has_tag(each, each.location)}
+    connected = {each.key: each.location for each in wanted if has_tag(each, each.location)}
     known = list(dict.fromkeys(location for each in wanted for location in each.locations))
 
     def is_unclaimed(location: str) -> bool:
-        return location_of(location) not in map(location_of, found.values())
+        return location_of(location) not in map(location_of, connected.values())
 
     for each in wanted:
-        if each.tag and each.key not in found:
-            places = (place for place in (*known, *_on_mounted_disks(each.location)) if has_tag(each, place))
-            if moved := next(filter(is_unclaimed, places), None):
-                found[each.key] = moved
+        if each.tag and each.key not in connected:
+            paths = (path for path in (*known, *_on_mounted_disks(each.location)) if has_tag(each, path))
+            if moved := next(filter(is_unclaimed, paths), None):
+                connected[each.key] = moved
     for location in known:
         if is_unclaimed(location) and holds_backup(location):
             untagged = [each for each in wanted if not each.tag and each.is_at(location)]
-            found[(untagged[0] if len(untagged) == 1 else new_destination(destinations, location)).key] = location
-    return found
+            connected[(untagged[0] if len(untagged) == 1 else new_destination(destinations, location)).key] = location
+    return connected
 
 
 def backup_targets(state: Path, configured: str) -> dict[str, str]:

@@ -188,7 +188,7 @@ def _apply_retention(home: Home, secrets: Secrets, console: Console) -> None:
 
 def _report_backup(home: Home, console: Console, made: BackupResult, warnings: Sequence[str]) -> dict[str, object]:
     """Print the result at one destination, and return its JSON fields."""
-    place, label = made.destination.location, made.destination.label
+    location, label = made.destination.location, made.destination.label
     sessions = format_count(made.closed, "session is", "sessions are")
     if made.faults:
         console.logged_outcome = "failed"
@@ -204,7 +204,9 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
             f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
             "add --chunks to include them."
         )
-    same_disk = not made.destination.is_bucket and _report_same_disk(home, DirectoryObjectStore(Path(place)), console)
+    same_disk = not made.destination.is_bucket and _report_same_disk(
+        home, DirectoryObjectStore(Path(location)), console
+    )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
     if made.destination.is_retired:
@@ -213,7 +215,7 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
         console.warn(warning)
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
     sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed, "same_disk": same_disk}
-    names = {"place": place, "name": made.destination.name, "snapshot": snapshot_id(made.name)}
+    names = {"place": location, "name": made.destination.name, "snapshot": snapshot_id(made.name)}
     return {**names, **sizes, "faults": made.faults, "warnings": warnings}
 
 

@@ -74,27 +74,27 @@ def rename(args: argparse.Namespace, home: Home, console: Console) -> int:
 def retire(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Retire a destination. Exit with 1 if the owner declines."""
     home.check()
-    found = _named(home, args.name)
-    question = f"Forget {found.label}? `delete` will no longer name the copies there."
+    destination = _named(home, args.name)
+    question = f"Forget {destination.label}? `delete` will no longer name the copies there."
     if args.destroyed and not console.confirm(question, "nothing was changed", yes=args.yes):
         return NO
     was_automatic = bool(home.config().backup_to)
-    retire_destination(home, found.key, destroyed=args.destroyed)
+    retire_destination(home, destination.key, destroyed=args.destroyed)
     if args.destroyed:
-        console.say(f"{found.label} is no longer listed.")
+        console.say(f"{destination.label} is no longer listed.")
     else:
-        console.say(f"{found.label} is retired. Its backup stays there, but no longer counts as protection.")
+        console.say(f"{destination.label} is retired. Its backup stays there, but no longer counts as protection.")
     if was_automatic and not home.config().backup_to:
         console.warn("no destination is left for automatic backups: `lucid-node backup add DEST` adds one")
-    console.result({"name": found.name, "place": found.location, "destroyed": args.destroyed})
+    console.result({"name": destination.name, "place": destination.location, "destroyed": args.destroyed})
     return DONE
 
 
 def _named(home: Home, name: str) -> Destination:
-    found = find_destination(home, name)
-    if found.key == name and found.shares_location:
+    destination = find_destination(home, name)
+    if destination.key == name and destination.shares_location:
         raise UsageError(f"several disks have been at {name}: give a name from `lucid-node backup destinations`")
-    return found
+    return destination
 
 
 def _add_name(parser: CommandParser) -> None:
