@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from consensus.ids import Digest, Millis, SessionId
-from node.backup.checks.read_back import ReadBack, StoredChunk
+from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.results import CheckScope
 from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
@@ -192,9 +192,9 @@ class RestoreTest:
         paths = self._source.paths
         warning = f"{self._known.label} failed its check of {format_time(wall_ms())} ({fault}): back up there again"
         save_check(paths.state, self.key, warning if fault else None)
-        found = self._damaged | self._missing
-        repaired = None if self._found_before is None else len(self._found_before - found)
-        self._found_before = found.union(self._found_before or ())
+        broken = self._damaged | self._missing
+        repaired = None if self._found_before is None else len(self._found_before - broken)
+        self._found_before = broken.union(self._found_before or ())
         with reporting_failure(paths.root, "backup-coverage", "the progress of a backup check cannot be saved"):
             self._read_back.save(fault, repaired, self._store.received)
 
@@ -301,14 +301,14 @@ class RestoreTest:
         title = self._store.title
         return check_exported_keys(records.copy.at, title, self._opened.secrets, self._held, kept, read, has).faults
 
-    def _stored_chunks(self, copied: Reader) -> Iterator[StoredChunk]:
+    def _stored_chunks(self, copied: Reader) -> Iterator[BackedUpChunk]:
         for file, title in chunks_in(copied):
             yield from self._locate(file, title)
 
-    def _locate(self, file: Digest, title: str) -> Iterator[StoredChunk]:
+    def _locate(self, file: Digest, title: str) -> Iterator[BackedUpChunk]:
         """Yield a chunk's object under the newest master key that has one."""
         for series, size in islice(self._locator.locate(file), 1):
-            yield StoredChunk(file, title, series, series.chunk(file), max(size, 1))  # an emptied object is read too
+            yield BackedUpChunk(file, title, series, series.chunk(file), max(size, 1))  # an emptied object is read too
 
     def _compare_with_local(self, copied: Reader) -> int:
         """Report records that differ from this node's, and return the number of sessions that only this node has."""
@@ -320,7 +320,7 @@ class RestoreTest:
                 self._faults.add("the snapshot's session records differ from those of this node")
             return max(0, ours.count("sessions") - copied.count("sessions"))
 
-    def _is_intact(self, chunk: StoredChunk) -> bool:
+    def _is_intact(self, chunk: BackedUpChunk) -> bool:
         try:
             fetch_piece(chunk.series, self._store, chunk.name)
         except ObjectChangedError as error:

@@ -54,7 +54,7 @@ READ_TIMES: Final = StateFile(
 
 
 @dataclass(frozen=True, slots=True)
-class StoredChunk:
+class BackedUpChunk:
     """The object from which a restore would read a chunk."""
 
     file: Digest
@@ -102,7 +102,7 @@ class ReadBack:
         """Take a chunk's object out of the coverage. Its replacement is then among the first to be read."""
         self._times.discard(digest_of(name))
 
-    def keep_only(self, chunks: Iterable[StoredChunk], missing: int) -> None:
+    def keep_only(self, chunks: Iterable[BackedUpChunk], missing: int) -> None:
         """Forget the chunks that have gone. The `missing` ones should be there, and count as unread."""
         kept = DigestTable()
         self._chunks = missing
@@ -114,8 +114,8 @@ class ReadBack:
 
     def read(
         self,
-        chunks: Callable[[], Iterable[StoredChunk]],
-        is_intact: Callable[[StoredChunk], bool],
+        chunks: Callable[[], Iterable[BackedUpChunk]],
+        is_intact: Callable[[BackedUpChunk], bool],
         spent: int,
         progress: ProgressCallback,
     ) -> None:
@@ -137,11 +137,11 @@ class ReadBack:
             if self._is_wide == was_wide:
                 return
 
-    def _read_at(self, chunk: StoredChunk) -> int:
+    def _read_at(self, chunk: BackedUpChunk) -> int:
         at = self._times.get(digest_of(chunk.name)) or 0
         return at if at <= self._now else 0
 
-    def _plan(self, chunks: Iterable[StoredChunk], spent: int) -> Counter[int]:
+    def _plan(self, chunks: Iterable[BackedUpChunk], spent: int) -> Counter[int]:
         """Return the bytes to read, by the time of their last reading. That needs no list of chunks in memory."""
         sizes = Counter[int]()
         for chunk in chunks:
@@ -167,7 +167,7 @@ class ReadBack:
         overdue = sum(size for at, size in sizes.items() if not at or self._now - at >= CYCLE_DAYS * _DAY)
         return max(overdue, sizes.total() // CYCLE_DAYS, SAMPLE_BYTES)
 
-    def _select(self, chunks: Iterable[StoredChunk], plan: Counter[int], deadline: float) -> Iterator[StoredChunk]:
+    def _select(self, chunks: Iterable[BackedUpChunk], plan: Counter[int], deadline: float) -> Iterator[BackedUpChunk]:
         for chunk in chunks:
             if plan[at := self._read_at(chunk)] > 0:
                 plan[at] -= chunk.size

@@ -9,7 +9,7 @@ import pytest
 
 from node.alerts.rules import RULES
 from node.backup.checks import read_back
-from node.backup.checks.read_back import ReadBack, StoredChunk
+from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.repair import check_and_repair
 from node.backup.checks.results import CheckScope, check_summary, is_check_due, load_check
 from node.backup.last_run import DAY_MS
@@ -37,7 +37,7 @@ class Schedule:
         self.chunks = []
 
     def add(self, count):
-        self.chunks += [StoredChunk(b"", "", None, self.random.randbytes(32).hex(), CHUNK) for _ in range(count)]
+        self.chunks += [BackedUpChunk(b"", "", None, self.random.randbytes(32).hex(), CHUNK) for _ in range(count)]
 
     def check(self, day, damaged=(), records=0):
         self.monkeypatch.setattr(read_back, "wall_ms", lambda: START + day * DAY_MS)
