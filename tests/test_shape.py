@@ -171,11 +171,14 @@ SUPERVISING: Final = (
     "node/sessions/recording/record.py",  # no failure of a shared desktop's host may prevent the sealing
     "node/sessions/timestamps/stamper.py",  # no failure of a timestamp may end a recording
     "netsim/engine/world.py",
+    "node/upkeep/scheduler.py",
 )
 """The modules that may catch every exception, because they turn failures into error messages."""
 STATEFUL: Final = {
     # Public dataclasses that are not frozen with slots, because they hold mutable state. Private ones are not checked.
     "Console": "where the words of a command go",
+    "OwnStore": "the jobs of the current daemon",
+    "JobRun": "the progress of a running job",
     "Cutter": "the cut so far",
     "RecordingStats": "what a recording has so far",
     "OverlayMetrics": "what a run has shown so far",

@@ -36,7 +36,7 @@ from node.net.serving import BACKLOG
 from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
-from node.upkeep.schedule import Host
+from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets, open_vault
@@ -183,7 +183,7 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
                 publication = Publication(home, listener.port, log, outer)
                 listener.visits.on_drop = publication.request_probe
                 await nursery.start(_control(home, listener, publication, log).serve)
-                upkeep = UpkeepScheduler(home, Host.ACCESS, listener.keys.current, log)
+                upkeep = UpkeepScheduler(home, UpkeepHost.ACCESS, listener.keys.current, log)
                 listener.reports.on_alert = listener.visits.on_sealed = upkeep.wake
                 outer.start_soon(upkeep.run)
                 nursery.start_soon(_follow, listener, publication)

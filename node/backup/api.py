@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Final
 from node.backup import calls
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
-from node.upkeep.schedule import Job
+from node.upkeep.schedule import UpkeepJob
 
 if TYPE_CHECKING:
     from node.backup.paths import BackupPaths
     from node.upkeep.scheduler import UpkeepScheduler
 
-_TESTS: Final = (Job.DRILL, Job.FULL_DRILL)
-_JOBS: Final = (Job.BACKUP, *_TESTS)
+_TESTS: Final = (UpkeepJob.DRILL, UpkeepJob.FULL_DRILL)
+_JOBS: Final = (UpkeepJob.BACKUP, *_TESTS)
 
 
 class BackupApi:
@@ -30,7 +30,7 @@ class BackupApi:
     async def _backups(self, request: Request[calls.BackupsArguments]) -> calls.BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running or queued."""
         wanted = request.args.get("do")
-        if wanted == Job.ERASURE:
+        if wanted == UpkeepJob.ERASURE:
             erasures = await self._erase()
             return {**self._activity(), "erasures": erasures}
         if not self._is_enabled():
@@ -40,14 +40,14 @@ class BackupApi:
                 raise UsageError(f"the argument do must be one of {', '.join(_JOBS)}")
             for test in _TESTS:
                 self._upkeep.outcomes.pop(test, None)
-            if wanted == Job.BACKUP or wanted not in self._upkeep.running:  # a running backup may miss a new disk
-                self._upkeep.request(Job(wanted))
+            if wanted == UpkeepJob.BACKUP or wanted not in self._upkeep.running:  # a running backup may miss a new disk
+                self._upkeep.request(UpkeepJob(wanted))
         return self._activity()
 
     async def _erase(self) -> list[calls.ErasureRow]:
         if not self._paths.state.exists():  # this node has never made a backup
             return []
-        outcome = await self._upkeep.run_now(Job.ERASURE)
+        outcome = await self._upkeep.run_now(UpkeepJob.ERASURE)
         if outcome.problem:
             raise UnavailableError(f"deleted sessions were not removed from the backups: {outcome.problem}")
         return list(outcome.result)
@@ -58,7 +58,7 @@ class BackupApi:
         result: calls.BackupsResult = {"doing": doing}
         if doing is not None and (run := upkeep.running.get(doing)) and run.progress[1]:
             result["progress"] = list(run.progress)
-        if Job.READ_BACK in upkeep.running:
+        if UpkeepJob.READ_BACK in upkeep.running:
             result["is_reading_back"] = True
         for test in _TESTS:
             if (outcome := upkeep.outcomes.get(test)) and outcome.obstacle:

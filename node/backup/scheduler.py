@@ -19,22 +19,26 @@ from node.backup.paths import BackupSource, FileChecks
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.upkeep.schedule import Job, Outcome
+from node.upkeep.schedule import JobOutcome, UpkeepJob
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
 
 _NO_DISK: Final = "no backup disk is connected: connect one that `lucid-node backup destinations` lists"
-_SCOPES: Final = {Job.DRILL: CheckScope.SAMPLE, Job.FULL_DRILL: CheckScope.FULL, Job.READ_BACK: CheckScope.DAILY}
+_SCOPES: Final = {
+    UpkeepJob.DRILL: CheckScope.SAMPLE,
+    UpkeepJob.FULL_DRILL: CheckScope.FULL,
+    UpkeepJob.READ_BACK: CheckScope.DAILY,
+}
 
 
-def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> Outcome:
+def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> JobOutcome:
     """Back up to every connected destination. Raises CommandError."""
     try:
         runs = back_up_connected(home, secrets, checks, progress=progress)
     except BackupRunningError as error:
-        return Outcome(waiting={"lock": str(error)})
+        return JobOutcome(waiting={"lock": str(error)})
     log = EventLog()
     for run in runs:
         for warning in run.warnings:
@@ -45,20 +49,20 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
             log.warning("backup.incomplete", place=run.location, reason=run.result.faults[0])
         else:
             log.info("backup.made", place=run.location)
-    return Outcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
+    return JobOutcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
 
 
 def check_job(
-    home: Home, secrets: Secrets, job: Job, now: int, progress: ProgressCallback, checks: FileChecks | None
-) -> Outcome:
+    home: Home, secrets: Secrets, job: UpkeepJob, now: int, progress: ProgressCallback, checks: FileChecks | None
+) -> JobOutcome:
     """Check and repair the connected destinations. Damage is each check's own result. Raises CommandError."""
     targets = connected_destinations(home)
-    if job is Job.READ_BACK:
+    if job is UpkeepJob.READ_BACK:
         locations = backup_targets(home.backups, home.config().backup_to)
         due = {locations.get(key) for key in find_destinations(home.backups, home.config(), now).unchecked}
         targets = [config for config in targets if config.backup_to in due]
     elif not targets:
-        return Outcome(_NO_DISK)
+        return JobOutcome(_NO_DISK)
     source = BackupSource.of(home, checks)
     problems, waiting = [], {}
     for config in targets:
@@ -71,17 +75,17 @@ def check_job(
             problems.append(str(error))
         else:
             EventLog().info("backup.tried", place=config.backup_to)
-    return Outcome("; ".join(problems), waiting)
+    return JobOutcome("; ".join(problems), waiting)
 
 
-def erasure_job(home: Home, secrets: Secrets) -> Outcome:
+def erasure_job(home: Home, secrets: Secrets) -> JobOutcome:
     """Apply the deletions. The result has a row for each destination. Raises CommandError."""
     results = erase_from_backups(home, secrets)
     for result in results:
         if result.remaining:
             EventLog().warning("backup.destination", reason=result.message)
     waiting = {result.destination.key: result.message for result in results if result.is_temporary}
-    return Outcome(waiting=waiting, result=[result.row() for result in results])
+    return JobOutcome(waiting=waiting, result=[result.row() for result in results])
 
 
 def main(folder: str, fd: str, work: str) -> int:
@@ -89,16 +93,16 @@ def main(folder: str, fd: str, work: str) -> int:
     home = Home(Path(folder))
     secrets = receive_keys(home, fd)
     try:
-        if work == Job.ERASURE:
+        if work == UpkeepJob.ERASURE:
             outcome = erasure_job(home, secrets)
             json.dump({"erasures": outcome.result, "warnings": [], "is_final": not outcome.waiting}, sys.stdout)
             return 0
-        if work == Job.BACKUP:
+        if work == UpkeepJob.BACKUP:
             outcome = back_up_job(home, secrets, lambda _done, _total: None, None)
         else:
-            outcome = check_job(home, secrets, Job.DRILL, wall_ms(), lambda _done, _total: None, None)
+            outcome = check_job(home, secrets, UpkeepJob.DRILL, wall_ms(), lambda _done, _total: None, None)
     except CommandError as error:
-        outcome = Outcome(str(error))
+        outcome = JobOutcome(str(error))
     sys.stdout.write(outcome.obstacle)
     return 1 if outcome.obstacle else 0
 

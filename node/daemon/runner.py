@@ -58,7 +58,7 @@ from node.sessions.storage.tiers import offload_settings
 from node.sharing.policies.policy_file import enclose_saved_policies
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
-from node.upkeep.schedule import Host, Job
+from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.upkeep.scheduler import OwnStore, UpkeepScheduler
 from node.upkeep.state import SessionCounts, count_sessions
 from node.wallet.vault import Secrets
@@ -132,7 +132,7 @@ class _RestartLoop:
         self._is_ready = False
         self._repair = SelfRepair(home, log, self._supervision, self._pause, lambda: self._shutdown.deadline < math.inf)
         self.upkeep = UpkeepScheduler(
-            home, Host.DAEMON, self._current_keys, log, lambda: exit_socks_endpoint(home, reloader.config)
+            home, UpkeepHost.DAEMON, self._current_keys, log, lambda: exit_socks_endpoint(home, reloader.config)
         )
         self._store: OwnStore
         """The open store, as upkeep uses it."""
@@ -280,8 +280,8 @@ class _RestartLoop:
 
     async def _provide_store_jobs(self, jobs: StoreJobs) -> None:
         """Let upkeep use a daemon's components, and tell it of each deletion, until that daemon ends."""
-        self._store.jobs = {Job.RECOVERY: jobs.recover, Job.RETENTION: jobs.expire}
-        self.upkeep.request(Job.RETENTION)  # the daemon may have started with another setting
+        self._store.jobs = {UpkeepJob.RECOVERY: jobs.recover, UpkeepJob.RETENTION: jobs.expire}
+        self.upkeep.request(UpkeepJob.RETENTION)  # the daemon may have started with another setting
         try:
             while True:
                 await wait_for_deletion()
@@ -289,7 +289,7 @@ class _RestartLoop:
                 self.upkeep.wake()
         finally:
             self._store.jobs = {}
-            await self.upkeep.interrupt(Job.RECOVERY, Job.RETENTION)
+            await self.upkeep.interrupt(UpkeepJob.RECOVERY, UpkeepJob.RETENTION)
 
     def _start_offloading(self, opened: OpenHome, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
@@ -332,7 +332,7 @@ class _RestartLoop:
         FoundingApi(self._home, self._secrets.identity).register(daemon.control)
         self._reloader.register(daemon.control)
         self._search = SearchFeature(
-            daemon.opened, daemon.annotations, daemon.control, partial(self.upkeep.request, Job.INDEX)
+            daemon.opened, daemon.annotations, daemon.control, partial(self.upkeep.request, UpkeepJob.INDEX)
         )
 
     def _on_new_keys(self, secrets: Secrets) -> None:

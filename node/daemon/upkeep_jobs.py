@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
-from node.exits import CommandError
+from node.exits import DONE, CommandError
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.runtime.entrypoint import explain
+from node.runtime import entrypoint
 from node.upkeep.hosting import HostLock
-from node.upkeep.schedule import RULES, Host, Job, Outcome, due_jobs
+from node.upkeep.schedule import RULES, JobOutcome, UpkeepHost, UpkeepJob, due_jobs
 from node.upkeep.state import count_sessions, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
@@ -43,15 +43,15 @@ class JobContext:
     cpu_share: float = 1
 
 
-def _survey(context: JobContext) -> Outcome:
+def _survey(context: JobContext) -> JobOutcome:
     """Count the sessions for a host that cannot: a recorder opens the store itself, and a listener stays small."""
     from node.sessions.read_home import open_for_reading
 
     with open_for_reading(context.home.records) as reader:
-        return Outcome(result=count_sessions(reader.count))
+        return JobOutcome(result=count_sessions(reader.count))
 
 
-def _change_store(context: JobContext, *, closes_sessions: bool) -> Outcome:
+def _change_store(context: JobContext, *, closes_sessions: bool) -> JobOutcome:
     import trio
 
     from node.sessions.deletions.worker import log_retention
@@ -78,87 +78,91 @@ def _change_store(context: JobContext, *, closes_sessions: bool) -> Outcome:
         try:
             trio.run(change)
         except StoreBusyError as error:
-            return Outcome(waiting={"store": str(error)})
-    return Outcome()
+            return JobOutcome(waiting={"store": str(error)})
+    return JobOutcome()
 
 
-def _request_timestamps(context: JobContext) -> Outcome:
+def _request_timestamps(context: JobContext) -> JobOutcome:
     import trio
 
     from node.sessions.timestamps.requests import request_timestamps
 
     result = trio.run(request_timestamps, context.home, None, lambda received: context.progress(received, 0))
-    return Outcome(waiting={url: f"{url}: {result.failures.get(url, 'no response')}" for url in result.waiting})
+    return JobOutcome(waiting={url: f"{url}: {result.failures.get(url, 'no response')}" for url in result.waiting})
 
 
-def _back_up(context: JobContext) -> Outcome:
+def _back_up(context: JobContext) -> JobOutcome:
     from node.backup.scheduler import back_up_job
     from node.lost_files import BACKUP_CHECKS
 
     return back_up_job(context.home, context.keys(), context.progress, BACKUP_CHECKS)
 
 
-def _erase(context: JobContext) -> Outcome:
+def _erase(context: JobContext) -> JobOutcome:
     from node.backup.scheduler import erasure_job
 
     return erasure_job(context.home, context.keys())
 
 
-def _check_backups(job: Job, context: JobContext) -> Outcome:
+def _check_backups(job: UpkeepJob, context: JobContext) -> JobOutcome:
     from node.backup.scheduler import check_job
     from node.lost_files import BACKUP_CHECKS
 
     return check_job(context.home, context.keys(), job, context.now(), context.progress, BACKUP_CHECKS)
 
 
-def _index(context: JobContext) -> Outcome:
+def _index(context: JobContext) -> JobOutcome:
     from node.search.indexer import update_index
 
     problems = update_index(context.home, context.keys(), context.cpu_share, lambda _line: context.progress(0, 0))
-    return Outcome(waiting={"index": problems[-1]} if problems else {})
+    return JobOutcome(waiting={"index": problems[-1]} if problems else {})
 
 
-def _check_health(context: JobContext) -> Outcome:
+def _check_health(context: JobContext) -> JobOutcome:
     from node.files.failures import clear_failure
     from node.health.monitor import check_once
 
     check_once(context.home, context.now())
     clear_failure(context.home.path, "health")
-    return Outcome()
+    return JobOutcome()
 
 
-JOBS: Final[dict[Job, Callable[[JobContext], Outcome]]] = {
-    Job.SURVEY: _survey,
-    Job.RECOVERY: partial(_change_store, closes_sessions=True),
-    Job.RETENTION: partial(_change_store, closes_sessions=False),
-    Job.TIMESTAMPS: _request_timestamps,
-    Job.BACKUP: _back_up,
-    Job.ERASURE: _erase,
-    **{job: partial(_check_backups, job) for job in (Job.DRILL, Job.FULL_DRILL, Job.READ_BACK)},
-    Job.INDEX: _index,
-    Job.HEALTH: _check_health,
+JOBS: Final[dict[UpkeepJob, Callable[[JobContext], JobOutcome]]] = {
+    UpkeepJob.SURVEY: _survey,
+    UpkeepJob.RECOVERY: partial(_change_store, closes_sessions=True),
+    UpkeepJob.RETENTION: partial(_change_store, closes_sessions=False),
+    UpkeepJob.TIMESTAMPS: _request_timestamps,
+    UpkeepJob.BACKUP: _back_up,
+    UpkeepJob.ERASURE: _erase,
+    **{job: partial(_check_backups, job) for job in (UpkeepJob.DRILL, UpkeepJob.FULL_DRILL, UpkeepJob.READ_BACK)},
+    UpkeepJob.INDEX: _index,
+    UpkeepJob.HEALTH: _check_health,
 }
 
 
 def run_pass(
-    home: Home, secrets: "Secrets", host: Host, now: Callable[[], Millis] = wall_ms, skip: Collection[Job] = ()
-) -> dict[Job, Outcome]:
+    home: Home,
+    secrets: "Secrets",
+    host: UpkeepHost,
+    now: Callable[[], Millis] = wall_ms,
+    skip: Collection[UpkeepJob] = (),
+) -> dict[UpkeepJob, JobOutcome]:
     """Run each due job once in this process, unless another is the host. The store must not be open in it."""
     from node.backup.checks.due import find_destinations
     from node.upkeep.triggers import read_triggers
 
     context = JobContext(home, lambda: secrets, now)
-    outcomes = dict[Job, Outcome]()
+    outcomes = dict[UpkeepJob, JobOutcome]()
     with closing(HostLock(home, host)) as lock:
         if not lock.claim():
             return outcomes
         state, config = load_upkeep(home), home.config()
         for job in RULES:
-            if job is Job.SURVEY or job in skip:
+            if job is UpkeepJob.SURVEY or job in skip:
                 continue
-            state["sessions"] = _attempt(Job.SURVEY, context).result or state["sessions"]
+            state["sessions"] = _attempt(UpkeepJob.SURVEY, context).result or state["sessions"]
             triggers = read_triggers(home, config, state["sessions"], find_destinations(home.backups, config, now()))
-            triggers.pop(Job.SURVEY, None)
+            triggers.pop(UpkeepJob.SURVEY, None)
             forget_other_jobs(state, triggers)
             if job in due_jobs(state["jobs"], triggers, host, now()):
                 note_start(state, job, now())
@@ -169,16 +173,16 @@ def run_pass(
     return outcomes
 
 
-def _attempt(job: Job, context: JobContext) -> Outcome:
+def _attempt(job: UpkeepJob, context: JobContext) -> JobOutcome:
     try:
         return JOBS[job](context)
     except (CommandError, OSError) as error:
-        return Outcome(explain(error, [context.home.path])[0] or repr(error))
+        return JobOutcome(entrypoint.explain(error, [context.home.path])[0] or repr(error))
 
 
-def main(folder: str, name: str, fd: str = "") -> None:
+def main(folder: str, name: str, fd: str = "") -> int:
     """Run one job, and print its progress and outcome."""
-    home, job = Home(Path(folder)), Job(name)
+    home, job = Home(Path(folder)), UpkeepJob(name)
     printed = -math.inf
 
     def keys() -> "Secrets":
@@ -193,16 +197,18 @@ def main(folder: str, name: str, fd: str = "") -> None:
             _print([done, total])
 
     share = 1.0
-    if job is Job.INDEX:
+    if job is UpkeepJob.INDEX:
         from node.search.indexer import lower_priority
 
         share = lower_priority()
-    try:
-        outcome = _attempt(job, JobContext(home, keys, wall_ms, progress, share))
-    except Exception as error:
-        outcome = Outcome(explain(error, [home.path])[0] or repr(error))
-    _print(asdict(outcome))
+
+    def work() -> int:
+        _print(asdict(JOBS[job](JobContext(home, keys, wall_ms, progress, share))))
+        return DONE
+
+    code = entrypoint.run(work, lambda error: _print(asdict(JobOutcome(str(error)))), [home.path])
     gc.freeze()  # collecting the modules at exit would take a quarter of a short job's CPU time
+    return code
 
 
 def _print(message: object) -> None:

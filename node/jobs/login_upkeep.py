@@ -11,7 +11,7 @@ from node.home.data_directory import Home
 from node.jobs import at_login
 from node.log import EventLog
 from node.net.nursery import bare_nursery
-from node.upkeep.schedule import Host, Job
+from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets
@@ -41,13 +41,13 @@ class LoginUpkeep:
         if self._unlocked is None:
             return await work()
         upkeep = UpkeepScheduler(
-            self._home, Host.LOGIN, lambda: trio.to_thread.run_sync(self.unlock), EventLog("warning")
+            self._home, UpkeepHost.LOGIN, lambda: trio.to_thread.run_sync(self.unlock), EventLog("warning")
         )
         async with bare_nursery() as nursery:
             nursery.start_soon(upkeep.run)
             result = await work()
             with trio.move_on_after(LAST_BACKUP_S), suppress(CommandError):  # `doctor` reports invalid settings
                 if self._home.config().backup_to:
-                    await upkeep.complete(Job.BACKUP)
+                    await upkeep.complete(UpkeepJob.BACKUP)
             nursery.cancel_scope.cancel()
         return result

@@ -9,27 +9,27 @@ from contextlib import suppress
 
 from node.files.file_lock import file_lock, is_in_use, mark_in_use, open_lock, try_lock, unlock
 from node.home.data_directory import Home
-from node.upkeep.schedule import Host
+from node.upkeep.schedule import UpkeepHost
 
 
 class HostLock:
     """One host's claim to run upkeep."""
 
-    def __init__(self, home: Home, host: Host) -> None:
+    def __init__(self, home: Home, host: UpkeepHost) -> None:
         self._file = home.upkeep_lock
         self._host = host
         self._descriptor: int | None = None
 
     def claim(self) -> bool:
         """Take or keep the lock, and return whether this host should run upkeep now."""
-        if self._host is not Host.DAEMON and is_in_use(self._file):
+        if self._host is not UpkeepHost.DAEMON and is_in_use(self._file):
             return False
         try:
             if self._descriptor is not None and not os.fstat(self._descriptor).st_nlink:
                 self.close()  # other hosts would lock a new file
             if self._descriptor is None:
                 self._descriptor = open_lock(self._file, create=not self._file.exists())
-                if self._host is Host.DAEMON:
+                if self._host is UpkeepHost.DAEMON:
                     mark_in_use(self._descriptor)
             return try_lock(self._descriptor)
         except OSError:

@@ -7,7 +7,7 @@ from node.console import format_time
 from node.files.failures import activity_for
 from node.home.data_directory import Home
 from node.upkeep.hosting import is_hosted
-from node.upkeep.schedule import OVERDUE_MS, RULES, Job, JobState, overdue_work
+from node.upkeep.schedule import OVERDUE_MS, RULES, JobState, UpkeepJob, overdue_work
 from node.upkeep.state import load_upkeep
 
 OVERDUE: Final = "upkeep-overdue"
@@ -30,9 +30,9 @@ def upkeep_problems(home: Home, now: int) -> dict[str, str]:
     return problems
 
 
-def _is_outdated(home: Home, job: Job, state: JobState, now: int) -> bool:
+def _is_outdated(home: Home, job: UpkeepJob, state: JobState, now: int) -> bool:
     """Return whether a command may have done the work. Without a host, nothing would ever update the state."""
-    if job is Job.BACKUP:
+    if job is UpkeepJob.BACKUP:
         account = load_backup_status(home.backups)
         if max(state["ended"], state["unfinished_since"]) < account.made <= now and not account.trouble:
             return True

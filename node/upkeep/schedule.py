@@ -9,7 +9,7 @@ from consensus.backoff import doubled
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
 
 
-class Host(StrEnum):
+class UpkeepHost(StrEnum):
     """A long-running process that can run upkeep."""
 
     DAEMON = "daemon"
@@ -17,7 +17,7 @@ class Host(StrEnum):
     LOGIN = "login"
 
 
-class Job(StrEnum):
+class UpkeepJob(StrEnum):
     """A job of upkeep."""
 
     SURVEY = "survey"
@@ -53,30 +53,32 @@ class JobRule:
 
 
 RULES: Final = {
-    Job.SURVEY: JobRule("counting sessions", "survey", gap_ms=10_000, silence_s=120.0),
-    Job.RECOVERY: JobRule("finishing interrupted sessions and deletions", "store", HOUR_MS, gap_ms=0),
-    Job.RETENTION: JobRule("applying the retention policy", "store", HOUR_MS),
-    Job.TIMESTAMPS: JobRule("requesting timestamps", "timestamps", retry_ms=15 * MINUTE_MS),
-    Job.BACKUP: JobRule("the backup", "backup"),
+    UpkeepJob.SURVEY: JobRule("counting sessions", "survey", gap_ms=10_000, silence_s=120.0),
+    UpkeepJob.RECOVERY: JobRule("finishing interrupted sessions and deletions", "store", HOUR_MS, gap_ms=0),
+    UpkeepJob.RETENTION: JobRule("applying the retention policy", "store", HOUR_MS),
+    UpkeepJob.TIMESTAMPS: JobRule("requesting timestamps", "timestamps", retry_ms=15 * MINUTE_MS),
+    UpkeepJob.BACKUP: JobRule("the backup", "backup"),
     # Of two disks that are swapped weekly, one is always away. Two weeks mean that a swap was missed.
-    Job.ERASURE: JobRule("erasing deleted sessions from backups", "backup", gap_ms=3_000, patience_ms=14 * DAY_MS),
-    Job.DRILL: JobRule("the restore test", "backup"),
-    Job.FULL_DRILL: JobRule("the full restore test", "backup"),
-    Job.READ_BACK: JobRule("reading back the backup", "backup", MINUTE_MS),
-    Job.INDEX: JobRule("indexing", "index", gap_ms=5_000, retry_ms=HOUR_MS, patience_ms=None),
-    Job.HEALTH: JobRule(
+    UpkeepJob.ERASURE: JobRule(
+        "erasing deleted sessions from backups", "backup", gap_ms=3_000, patience_ms=14 * DAY_MS
+    ),
+    UpkeepJob.DRILL: JobRule("the restore test", "backup"),
+    UpkeepJob.FULL_DRILL: JobRule("the full restore test", "backup"),
+    UpkeepJob.READ_BACK: JobRule("reading back the backup", "backup", MINUTE_MS),
+    UpkeepJob.INDEX: JobRule("indexing", "index", gap_ms=5_000, retry_ms=HOUR_MS, patience_ms=None),
+    UpkeepJob.HEALTH: JobRule(
         "the health check", "health", 30 * MINUTE_MS, gap_ms=5 * MINUTE_MS, silence_s=600.0, patience_ms=None
     ),
 }
 """In the order of precedence."""
-_DAEMON_INTERVALS_MS: Final = {Job.HEALTH: 5 * MINUTE_MS, Job.RECOVERY: MINUTE_MS}
+_DAEMON_INTERVALS_MS: Final = {UpkeepJob.HEALTH: 5 * MINUTE_MS, UpkeepJob.RECOVERY: MINUTE_MS}
 """A daemon has a network to watch and charts to fill, and it closes sessions without starting a process."""
 OVERDUE_MS: Final = DAY_MS
 """How long a job may keep failing or being interrupted before it is overdue."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class JobOutcome:
     """How one run of a job ended."""
 
     problem: str = ""
@@ -113,19 +115,21 @@ class JobState(TypedDict):
     waiting: dict[str, Wait]
 
 
-def due_jobs(states: Mapping[str, JobState], triggers: Mapping[Job, str], host: Host, now: int) -> list[Job]:
+def due_jobs(
+    states: Mapping[str, JobState], triggers: Mapping[UpkeepJob, str], host: UpkeepHost, now: int
+) -> list[UpkeepJob]:
     """Return the jobs to run now, in order. Failing ones come last, so that they cannot starve their lane."""
     due = [job for job in RULES if job in triggers and _is_due(job, states.get(job), triggers[job], host, now)]
-    if Job.SURVEY in due:  # the other triggers depend on its result
-        return [job for job in due if job in {Job.SURVEY, Job.HEALTH}]
+    if UpkeepJob.SURVEY in due:  # the other triggers depend on its result
+        return [job for job in due if job in {UpkeepJob.SURVEY, UpkeepJob.HEALTH}]
     return sorted(due, key=lambda job: states[job]["ended"] if job in states and states[job]["problem"] else 0)
 
 
-def _is_due(job: Job, state: JobState | None, trigger: str, host: Host, now: int) -> bool:
+def _is_due(job: UpkeepJob, state: JobState | None, trigger: str, host: UpkeepHost, now: int) -> bool:
     if state is None or not 0 < state["ended"] <= now:  # a clock that was years ahead must not delay work by years
         return True
     rule = RULES[job]
-    interval = _DAEMON_INTERVALS_MS.get(job, rule.interval_ms) if host is Host.DAEMON else rule.interval_ms
+    interval = _DAEMON_INTERVALS_MS.get(job, rule.interval_ms) if host is UpkeepHost.DAEMON else rule.interval_ms
     if state["retries"] > 0:
         interval = doubled(rule.retry_ms, HOUR_MS, state["retries"] - 1)
     if trigger != state["trigger"] or (state["unfinished_since"] and not state["problem"]):
@@ -139,7 +143,7 @@ def after_start(state: JobState | None, now: int) -> JobState:
     return {**state, "unfinished_since": min(state["unfinished_since"] or now, now)}
 
 
-def after_end(state: JobState, trigger: str, outcome: Outcome, now: int) -> JobState:
+def after_end(state: JobState, trigger: str, outcome: JobOutcome, now: int) -> JobState:
     """Return the state of a job whose run has ended."""
     since = {subject: min(wait["since"], now) for subject, wait in state["waiting"].items()}
     waiting = {subject: Wait(since=since.get(subject, now), message=text) for subject, text in outcome.waiting.items()}
@@ -154,7 +158,7 @@ def after_end(state: JobState, trigger: str, outcome: Outcome, now: int) -> JobS
     )
 
 
-def overdue_work(job: Job, state: JobState, now: int) -> list[Wait]:
+def overdue_work(job: UpkeepJob, state: JobState, now: int) -> list[Wait]:
     """Return the work of a job that has been undone for too long."""
     if (patience := RULES[job].patience_ms) is None:
         return []

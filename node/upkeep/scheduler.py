@@ -28,14 +28,14 @@ from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.transport_setup import open_exit_socks
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import RULES, Host, Job, Outcome, due_jobs
+from node.upkeep.schedule import RULES, JobOutcome, UpkeepHost, UpkeepJob, due_jobs
 from node.upkeep.state import SessionCounts, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from node.upkeep.triggers import INDEX_OFF, read_triggers
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 
-POLL_S: Final = {Host.DAEMON: 5.0, Host.ACCESS: 20.0, Host.LOGIN: 20.0}
+POLL_S: Final = {UpkeepHost.DAEMON: 5.0, UpkeepHost.ACCESS: 20.0, UpkeepHost.LOGIN: 20.0}
 DISK_POLL_S: Final = 40.0
 HANDOVER_S: Final = 60.0
 """How long a daemon waits for the previous host. One that is frozen lets go as soon as it continues."""
@@ -43,7 +43,7 @@ FIRST_CHECK_S: Final = 300.0
 """The delay of the first health check, in which tor connects and the other jobs catch up."""
 STAMPING_S: Final = 60.0
 """How long missing timestamps are left to the recorder, which requests them itself after sealing."""
-_KEYLESS: Final = frozenset({Job.SURVEY, Job.TIMESTAMPS, Job.HEALTH})
+_KEYLESS: Final = frozenset({UpkeepJob.SURVEY, UpkeepJob.TIMESTAMPS, UpkeepJob.HEALTH})
 _DISKS: Final = "upkeep-disks"
 
 
@@ -53,7 +53,7 @@ class OwnStore:
 
     count: Callable[[], SessionCounts]
     may_back_up: Callable[[], bool]
-    jobs: Mapping[Job, Callable[[], Awaitable[Outcome]]] = field(default_factory=dict)
+    jobs: Mapping[UpkeepJob, Callable[[], Awaitable[JobOutcome]]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -76,7 +76,7 @@ class UpkeepScheduler:
     def __init__(
         self,
         home: Home,
-        host: Host,
+        host: UpkeepHost,
         keys: Callable[[], Awaitable[Secrets]],
         log: EventLog,
         socks: Callable[[], Endpoint] | None = None,
@@ -92,27 +92,27 @@ class UpkeepScheduler:
         self._state = load_upkeep(home)
         self._store: OwnStore | None = None
         self._destinations: Destinations | None = None
-        self._not_before = dict[Job, float]()
+        self._not_before = dict[UpkeepJob, float]()
         self._is_host = False
         self._woken = trio.Event()
         self._polled = trio.Event()
         self._disks_changed = trio.Event()
-        self.requested = list[Job]()
-        self.running = dict[Job, JobRun]()
-        self.outcomes = dict[Job, Outcome]()
+        self.requested = list[UpkeepJob]()
+        self.running = dict[UpkeepJob, JobRun]()
+        self.outcomes = dict[UpkeepJob, JobOutcome]()
         """How each job last ended in this process."""
 
     def wake(self) -> None:
         """Look for due jobs and pending alerts now."""
         self._woken.set()
 
-    def request(self, job: Job) -> None:
+    def request(self, job: UpkeepJob) -> None:
         """Run a job as soon as its lane is free, whether or not it is due."""
         if job not in self.requested:
             self.requested.append(job)
         self.wake()
 
-    async def complete(self, job: Job) -> None:
+    async def complete(self, job: UpkeepJob) -> None:
         """Request a job and wait for its end, unless another process is the host."""
         self.request(job)
         while self._is_host and (job in self.requested or job in self.running):
@@ -127,9 +127,9 @@ class UpkeepScheduler:
             yield
         finally:
             self._store = None
-            await self.interrupt(*(job for job in Job if job is not Job.HEALTH))
+            await self.interrupt(*(job for job in UpkeepJob if job is not UpkeepJob.HEALTH))
 
-    async def interrupt(self, *jobs: Job) -> None:
+    async def interrupt(self, *jobs: UpkeepJob) -> None:
         """End the current runs of these jobs, which stay due."""
         runs = [self.running[job] for job in jobs if job in self.running]
         for run in runs:
@@ -150,7 +150,7 @@ class UpkeepScheduler:
             self._log.info("upkeep.started", host=self._host.value)
             self._state = load_upkeep(self._home)
             self._destinations = None
-            self._not_before[Job.HEALTH] = trio.current_time() + FIRST_CHECK_S
+            self._not_before[UpkeepJob.HEALTH] = trio.current_time() + FIRST_CHECK_S
             self._is_host = True
             try:
                 async with bare_nursery() as nursery:
@@ -165,7 +165,7 @@ class UpkeepScheduler:
             self._log.info("upkeep.handed_over")
 
     async def _wait_for_turn(self, lock: HostLock) -> None:
-        if self._host is Host.DAEMON:
+        if self._host is UpkeepHost.DAEMON:
             with trio.move_on_after(HANDOVER_S):
                 while not lock.claim():  # noqa: ASYNC110 - another process has it
                     await trio.sleep(1)
@@ -178,7 +178,7 @@ class UpkeepScheduler:
 
     async def _schedule(self, lock: HostLock, nursery: trio.Nursery) -> None:
         saved = deepcopy(self._state)
-        while lock.claim() or self._host is Host.DAEMON:
+        while lock.claim() or self._host is UpkeepHost.DAEMON:
             self._woken = trio.Event()
             self._polled.set()
             self._polled = trio.Event()
@@ -192,13 +192,17 @@ class UpkeepScheduler:
 
     def _start_due_jobs(self, nursery: trio.Nursery) -> None:
         triggers = self._triggers()
-        if triggers.get(Job.INDEX) == INDEX_OFF and (run := self.running.get(Job.INDEX)) and run.trigger != INDEX_OFF:
+        if (
+            triggers.get(UpkeepJob.INDEX) == INDEX_OFF
+            and (run := self.running.get(UpkeepJob.INDEX))
+            and run.trigger != INDEX_OFF
+        ):
             run.scope.cancel()
         due = due_jobs(self._state["jobs"], triggers, self._host, self._now())
-        if Job.TIMESTAMPS in due:
-            self._not_before.setdefault(Job.TIMESTAMPS, trio.current_time() + STAMPING_S)
+        if UpkeepJob.TIMESTAMPS in due:
+            self._not_before.setdefault(UpkeepJob.TIMESTAMPS, trio.current_time() + STAMPING_S)
         else:
-            self._not_before.pop(Job.TIMESTAMPS, None)
+            self._not_before.pop(UpkeepJob.TIMESTAMPS, None)
         for job in (*self.requested, *due):
             if self._may_start(job):
                 with suppress(ValueError):
@@ -207,21 +211,21 @@ class UpkeepScheduler:
                 self.running[job] = JobRun(triggers.get(job, ""))
                 nursery.start_soon(self._run_and_note, job)
 
-    def _triggers(self) -> dict[Job, str]:
+    def _triggers(self) -> dict[UpkeepJob, str]:
         if self._store is not None:
             try:
                 self._state["sessions"] = self._store.count()
             except Exception as error:  # the health check must still run, to report the store
-                self._log.error("upkeep.failed", job=Job.SURVEY.value, reason=repr(error))
+                self._log.error("upkeep.failed", job=UpkeepJob.SURVEY.value, reason=repr(error))
         config = self._settings.current()
         triggers = read_triggers(self._home, config, self._state["sessions"], self._destinations or Destinations())
-        if self._host is Host.DAEMON:
-            triggers.pop(Job.SURVEY, None)
+        if self._host is UpkeepHost.DAEMON:
+            triggers.pop(UpkeepJob.SURVEY, None)
         if self._destinations is not None:
             forget_other_jobs(self._state, {*triggers, *self.running})
         return triggers
 
-    def _may_start(self, job: Job) -> bool:
+    def _may_start(self, job: UpkeepJob) -> bool:
         lane = RULES[job].lane
         if any(RULES[other].lane == lane for other in self.running):
             return False
@@ -229,13 +233,13 @@ class UpkeepScheduler:
             return False
         if lane == "backup" and self._destinations is None:
             return False
-        if self._host is not Host.DAEMON or job is Job.HEALTH:
+        if self._host is not UpkeepHost.DAEMON or job is UpkeepJob.HEALTH:
             return True
         if self._store is None or (lane == "store" and job not in self._store.jobs):
             return False
-        return job not in {Job.BACKUP, Job.READ_BACK} or self._store.may_back_up()
+        return job not in {UpkeepJob.BACKUP, UpkeepJob.READ_BACK} or self._store.may_back_up()
 
-    async def _run_and_note(self, job: Job) -> None:
+    async def _run_and_note(self, job: UpkeepJob) -> None:
         run = self.running[job]
         try:
             with run.scope:
@@ -251,7 +255,7 @@ class UpkeepScheduler:
             run.ended.set()
             self.wake()
 
-    async def run_now(self, job: Job, run: JobRun | None = None) -> Outcome:
+    async def run_now(self, job: UpkeepJob, run: JobRun | None = None) -> JobOutcome:
         """Run a job without waiting for its lane, and end it if it hangs."""
         last = self._state["jobs"].get(job)
         failures = max(0, last["retries"]) if last and last["problem"] else 0
@@ -270,27 +274,30 @@ class UpkeepScheduler:
                 secrets = None if job in _KEYLESS else await self._keys()
                 return await run_in_child(self._home, job, secrets, on_progress)
             except Exception as error:
-                return Outcome(explain(error, [self._home.path])[0] or repr(error))
-        return Outcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
+                return JobOutcome(explain(error, [self._home.path])[0] or repr(error))
+        return JobOutcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
 
     async def _watch_disks(self) -> None:
         """Look for destinations in a thread, because a network file system or a failing disk can hang."""
         thread = trio.CapacityLimiter(1)
         while True:
             self._disks_changed = trio.Event()
-            found, problem = self._destinations or Destinations(), "a disk does not respond: reconnect or unmount it"
+            reachable, problem = (
+                self._destinations or Destinations(),
+                "a disk does not respond: reconnect or unmount it",
+            )
             with trio.move_on_after(DISK_POLL_S):
                 find = partial(find_destinations, self._home.backups, self._settings.current(), self._now())
                 try:
-                    found, problem = await trio.to_thread.run_sync(find, abandon_on_cancel=True, limiter=thread), ""
+                    reachable, problem = await trio.to_thread.run_sync(find, abandon_on_cancel=True, limiter=thread), ""
                 except Exception as error:  # backups must still be tried
                     problem = explain(error, [self._home.path])[0]
             if problem:
                 report_failure(self._home.path, _DISKS, f"backup disks cannot be detected: {problem}")
             else:
                 clear_failure(self._home.path, _DISKS)
-            if found != self._destinations:
-                self._destinations = found
+            if reachable != self._destinations:
+                self._destinations = reachable
                 self.wake()
             with trio.move_on_after(DISK_POLL_S):
                 await self._disks_changed.wait()

@@ -9,7 +9,7 @@ from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
-from node.upkeep.schedule import Job, JobState, Outcome, after_end, after_start
+from node.upkeep.schedule import JobOutcome, JobState, UpkeepJob, after_end, after_start
 
 _HEALTH_ATTEMPTS: Final = 3
 
@@ -58,17 +58,17 @@ def save_upkeep(home: Home, state: UpkeepState) -> None:
         overflow.write(home, home.upkeep, json.dumps(state).encode())
 
 
-def note_start(state: UpkeepState, job: Job, now: int) -> None:
+def note_start(state: UpkeepState, job: UpkeepJob, now: int) -> None:
     """Update the state for a run that starts."""
     state["jobs"][job] = after_start(state["jobs"].get(job), now)
 
 
-def note_end(home: Home, state: UpkeepState, job: Job, trigger: str, outcome: Outcome, now: int) -> None:
+def note_end(home: Home, state: UpkeepState, job: UpkeepJob, trigger: str, outcome: JobOutcome, now: int) -> None:
     """Update the state for a run that has ended. The health check alerts for every job but itself."""
     after = state["jobs"][job] = after_end(state["jobs"][job], trigger, outcome, now)
-    if job is Job.SURVEY and not outcome.problem:
+    if job is UpkeepJob.SURVEY and not outcome.problem:
         state["sessions"] = outcome.result
-    if job is Job.HEALTH and after["retries"] == _HEALTH_ATTEMPTS:
+    if job is UpkeepJob.HEALTH and after["retries"] == _HEALTH_ATTEMPTS:
         message = f"the health check keeps failing, so other problems raise no alert ({outcome.problem})"
         queue_alert(home, Alert("WorkFails", f"{message}: run `lucid-node doctor`"))
 

@@ -14,38 +14,41 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.trial_restore import is_trial
-from node.upkeep.schedule import Job
+from node.store.integrity import DATA
+from node.upkeep.schedule import UpkeepJob
 from node.upkeep.state import SessionCounts
 
 INDEX_OFF: Final = "off"
 
 
-def read_triggers(home: Home, config: Config, sessions: SessionCounts, destinations: Destinations) -> dict[Job, str]:
+def read_triggers(
+    home: Home, config: Config, sessions: SessionCounts, destinations: Destinations
+) -> dict[UpkeepJob, str]:
     """Return the trigger of each job that has work."""
     recording, abandoned = _journals(home)
     closed, deleted = sessions["closed"], sessions["deleted"]
-    triggers: dict[Job, object] = {Job.HEALTH: closed}
-    if written := _modified(home.store / "data.mdb"):
+    triggers: dict[UpkeepJob, object] = {UpkeepJob.HEALTH: closed}
+    if written := _modified(home.store / DATA):
         # A recorder writes to the store all the time, but the counts change only with its journal directory.
-        triggers[Job.SURVEY] = _modified(home.journals.path) if recording else written
+        triggers[UpkeepJob.SURVEY] = _modified(home.journals.path) if recording else written
     if abandoned or sessions["open"] > len(recording) or sessions["is_deleting"]:
-        triggers[Job.RECOVERY] = abandoned, sessions["open"]
+        triggers[UpkeepJob.RECOVERY] = abandoned, sessions["open"]
     if written and (config.retention_s or sessions["expiring"]):
-        triggers[Job.RETENTION] = config.retention_s
+        triggers[UpkeepJob.RETENTION] = config.retention_s
     if config.timestamps == "on" and _has_other_entry(home.timestamps / "pending", recording):
-        triggers[Job.TIMESTAMPS] = closed, config.timestamp_authorities
+        triggers[UpkeepJob.TIMESTAMPS] = closed, config.timestamp_authorities
     if config.backup_to:
         files = _modified(home.vault), _modified(home.settings)
-        triggers[Job.BACKUP] = closed, destinations.targets, files, is_trial(home.backups)
+        triggers[UpkeepJob.BACKUP] = closed, destinations.targets, files, is_trial(home.backups)
     if deleted and os.path.exists(home.backups):
-        triggers[Job.ERASURE] = deleted, destinations.connected, is_trial(home.backups)
+        triggers[UpkeepJob.ERASURE] = deleted, destinations.connected, is_trial(home.backups)
     if destinations.unchecked:
-        triggers[Job.READ_BACK] = destinations.unchecked
+        triggers[UpkeepJob.READ_BACK] = destinations.unchecked
     has_index = os.path.exists(home.search.path)
     if config.search_index and closed:
-        triggers[Job.INDEX] = closed, deleted, config.search_languages, has_index
+        triggers[UpkeepJob.INDEX] = closed, deleted, config.search_languages, has_index
     elif has_index and not config.search_index:
-        triggers[Job.INDEX] = INDEX_OFF
+        triggers[UpkeepJob.INDEX] = INDEX_OFF
     return {job: str(trigger) for job, trigger in triggers.items()}
 
 

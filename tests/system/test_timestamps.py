@@ -17,11 +17,13 @@ import pytest
 from node.cli import main
 from node.commands.desktop.timestamps import ask_once
 from node.console import Console
+from node.daemon.upkeep_jobs import run_pass
 from node.home.data_directory import Home
 from node.sessions.timestamps.files import TimestampFiles
 from node.sessions.timestamps.stamper import pending_jobs
 from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
+from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from tests.node.tor.conftest import PrivateTor
 from tests.pipeline.authorities import CA, TIME_STAMPING, Authority, certify, reply, serving, stamp
 from tests.system.homes import typed
@@ -172,6 +174,17 @@ def test_newest_session_is_retried_whatever_the_age_of_its_marker(owner: Owner) 
     files.mark_pending(older)
     os.utime(files.path / "pending" / newer.hex(), (0, 0))
     assert {job.session for job in pending_jobs(owner.home.records, files, 1)} == {newer}
+
+
+def test_upkeep_requests_missing_timestamps(owner: Owner) -> None:
+    _, second = owner.authorities
+    owner.run("timestamps", "--on")
+    second.response = b"down"
+    session = owner.record()
+    assert len(owner.tokens(session)) == 2
+    second.response = None
+    run_pass(Home(owner.home), None, UpkeepHost.LOGIN, skip={UpkeepJob.HEALTH})
+    assert len(owner.tokens(session)) == 4
 
 
 def test_bad_responses_are_refused_and_the_timestamps_are_requested_later(owner: Owner) -> None:

@@ -42,7 +42,8 @@ def add(home, name="laptop", **fields):
 
 
 def alerts(home):
-    return [(stored.alert.alert, stored.alert.says) for stored in load_alerts(home)]
+    """Return the alerts that do not depend on the free space of this machine."""
+    return [(each.alert.alert, each.alert.says) for each in load_alerts(home) if each.alert.alert != "VisitSpaceLow"]
 
 
 def logged(home):

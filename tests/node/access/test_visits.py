@@ -10,12 +10,15 @@ from pathlib import Path
 
 import httpx
 import pytest
+import trio
 
 from node.access import visits
 from node.access.actions import revoke_device, turn_off
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.sandbox import desktop_files
+from node.alerts import load_alerts
+from node.daemon.upkeep_jobs import run_pass
 from node.exits import CheckFailedError
 from node.sessions.records import load
 from node.sharing.connections.guest_rights import Level
@@ -23,6 +26,7 @@ from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.policies.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.store.reading import read_only
+from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import open_vault, seal_vault
 from pipeline.child import child
@@ -51,6 +55,25 @@ async def verified(home, session):
 def processes_with(word):
     found = subprocess.run(["pgrep", "-f", "--", word], capture_output=True, text=True, check=False)
     return [int(pid) for pid in found.stdout.split()]
+
+
+async def test_low_space_and_killed_recorder_are_reported_and_upkeep_closes_the_session(home):
+    home.write_settings({"quota_gb": 1})
+    async with running(home) as machine:
+        async with machine.connected(await machine.sign_in(add(home))) as guest:
+            (recorder,) = processes_with(f"node.access.visit_process {home.path}")
+            os.kill(recorder, signal.SIGKILL)
+        await machine.sealed()
+    said = {each.alert.alert: each.alert.says for each in load_alerts(home)}
+    assert "free, enough for" in said["VisitSpaceLow"]
+    assert "the recorder has crashed" in said["DeviceRefused"]
+    assert logged(home)[-1]["outcome"] == "failed"
+    secrets = machine.listener.keys.secrets
+    await trio.to_thread.run_sync(
+        partial(run_pass, home, secrets, UpkeepHost.ACCESS, skip={UpkeepJob.INDEX, UpkeepJob.HEALTH})
+    )
+    with read_only(home.store) as reader:
+        assert not load(reader, guest.session).manifest.complete
 
 
 async def test_desktop_outlives_a_visit_and_ends_with_its_device(home):

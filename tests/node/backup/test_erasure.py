@@ -30,7 +30,7 @@ from node.sessions.replicas.placement import NO_SEED, Placement
 from node.sessions.storage.tiers import chunks_of
 from node.store import Put
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import Job
+from node.upkeep.schedule import UpkeepJob
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
 from tests.node.backup.fake_s3 import FakeS3
@@ -243,7 +243,7 @@ def test_scheduler_erases_in_a_child_process(machine: Machine, disk: Path) -> No
     session = machine.record()
     machine.backup()
     delete_unplugged(machine, disk, session)
-    outcome = trio.run(run_in_child, machine.home, Job.ERASURE, machine.secrets, lambda *_: None)
+    outcome = trio.run(run_in_child, machine.home, UpkeepJob.ERASURE, machine.secrets, lambda *_: None)
     assert [(row["place"], row["remaining"]) for row in outcome.result] == [(str(disk), [])]
     assert not outcome.obstacle
     assert not [*disk.glob("*/chunks/*/*")]

@@ -12,7 +12,7 @@ from node.objectstore.backends import DirectoryObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.remains import find_remains
 from node.sessions.local import LocalSessions
-from node.upkeep.schedule import Host, Job
+from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from pipeline.clock import wall_ms
 from tests.node.backup.machines import files_in, flip_a_bit
 from tests.node.lifecycle import traces
@@ -59,7 +59,7 @@ class AbsentOwner(Owner):
         self.run("init", "--insecure-plaintext-keys")
         self.mount = self.machine.to[1] / "mount"
         self.mount.mkdir()
-        self.hosts = cycle(self.rng.sample(list(Host), len(Host)))
+        self.hosts = cycle(self.rng.sample(list(UpkeepHost), len(UpkeepHost)))
         self.host = next(self.hosts)
         self.disks, self.connected, self.trial, self.writes_left = [], None, None, None
         self.deleted_on = {}
@@ -96,9 +96,9 @@ class AbsentOwner(Owner):
     def _upkeep(self, *, minutes, with_health=False):
         self.clock.minute += minutes
         # The recordings have no text, and the health check is slow.
-        skip = {Job.INDEX} if with_health else {Job.INDEX, Job.HEALTH}
+        skip = {UpkeepJob.INDEX} if with_health else {UpkeepJob.INDEX, UpkeepJob.HEALTH}
         if self.trial:
-            run_pass(self.trial.home, self.trial.secrets, self.host, skip={Job.INDEX, Job.HEALTH})
+            run_pass(self.trial.home, self.trial.secrets, self.host, skip={UpkeepJob.INDEX, UpkeepJob.HEALTH})
         run_pass(self.machine.home, self.machine.secrets, self.host, skip=skip)
 
     # Actions
