@@ -101,6 +101,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: background work keeps failing"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: UpkeepOverdue
+        expr: max without (code) (lucid_finding{code=~"upkeep[.]overdue"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: background work is overdue"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupLate
         expr: max without (code) (lucid_finding{code=~"backup[.]late"}) > 0
         for: 60m
@@ -109,6 +118,15 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: there is no recent backup"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: RestoreUndecided
+        expr: max without (code) (lucid_finding{code=~"backup[.]trial_undecided"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: say whether this restore replaces the original"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupUnsafe
         expr: max without (code) (lucid_finding{code=~"backup[.]same_disk|backup[.]no_recordings|backup[.]check_failed"}) > 0

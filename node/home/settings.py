@@ -310,7 +310,7 @@ class Config:
     backup_to: str = _setting(
         "backup.to",
         "",
-        'The destination of the daily backups that a running node makes: a directory such as "/media/disk/lucid", or '
+        'The destination of automatic backups: a directory such as "/media/disk/lucid", or '
         'an S3 bucket such as "http://ADDRESS.onion/BUCKET" or "https://HOST/BUCKET", which is reached through tor. '
         "If empty, there are no automatic backups.",
         _DESTINATION,
