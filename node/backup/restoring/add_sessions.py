@@ -54,7 +54,7 @@ _IMPORT_KEYS: Final = (
 )
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class AddedSessions:
     """The result of `add_sessions`."""
 
@@ -96,6 +96,7 @@ class _Addition:
         self._append_only = append_only
         self._chunks = chunks_of(home)
         self._locator = ChunkLocator(store, secrets)
+        self._fetched = 0
         self._result = AddedSessions()
         self._covered = SessionInventory()
         """The sessions of the snapshots that have been added."""
@@ -115,7 +116,7 @@ class _Addition:
                 self._add_snapshot(snapshot)
             except ObjectChangedError as error:
                 result.faults.append(f"{snapshot.title} cannot be read: {error}")
-        return result
+        return replace(result, chunks=self._fetched)
 
     def _library(self) -> tuple[SessionInventory, set[SessionId]]:
         """Return the sessions that the library has now, and the deleted ones among them."""
@@ -153,8 +154,8 @@ class _Addition:
             for session in rows.inventory.closed() - deleted
             if library.sessions.get(session) not in (None, rows.inventory.sessions[session])
         }
-        result.faults += (f"session {one.hex()[:12]} ends differently in the backup: {remedy}" for one in differing)
-        result.warnings += source.warnings
+        result.faults.extend(f"session {one.hex()[:12]} ends differently in the backup: {remedy}" for one in differing)
+        result.warnings.extend(source.warnings)
         if rows.is_other_network and rows.sessions:
             result.warnings.append(
                 f"the anchors in {snapshot.title} are from another network and are left out: {remedy}"
@@ -186,7 +187,7 @@ class _Addition:
         incomplete = set[SessionId]()
         for file, is_fetched in as_finished(self._fetch, wanted):
             self._progress(done := done + (self._locator.size(file) or 0), total)
-            self._result.chunks += is_fetched
+            self._fetched += is_fetched
             if not is_fetched:
                 incomplete.add(rows.chunks[file])
         if incomplete:
@@ -225,5 +226,5 @@ class _Addition:
             file=pack_rows((name, pack_rows(group.items())) for name, group in groups),
         )
         added, deleted = set(imported["added"]), set(imported["deleted"])
-        self._result.added += sorted(added - deleted - {session.hex() for session in rows.deleted})
-        self._result.deleted += sorted(deleted - added)
+        self._result.added.extend(sorted(added - deleted - {session.hex() for session in rows.deleted}))
+        self._result.deleted.extend(sorted(deleted - added))

@@ -21,8 +21,8 @@ from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 Rows = dict[bytes, bytes]
 
 
-@dataclass(slots=True)
-class SessionRows:
+@dataclass(frozen=True, slots=True)
+class MissingSession:
     """One session's records and small files, by their keys in the snapshot."""
 
     records: Rows = field(default_factory=dict)
@@ -34,7 +34,7 @@ class MissingRows:
 
     def __init__(self, rows: Iterable[tuple[bytes, bytes]], present: Collection[bytes], network_file: Path) -> None:
         self._present = present
-        self.sessions = defaultdict[SessionId, SessionRows](SessionRows)
+        self.sessions = defaultdict[SessionId, MissingSession](MissingSession)
         self.index = Rows()
         self.inventory = SessionInventory()
         self.deleted = set[SessionId]()

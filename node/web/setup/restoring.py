@@ -58,9 +58,9 @@ class RestoreSource:
         key_export = sent["export"].encode("latin-1", "replace")
         return cls(settings, credentials, sent["passphrase"], key_export, lists_only=sent["do"] == "list")
 
-    def chosen(self, place: str, node: str = "") -> "RestoreSource":
+    def chosen(self, location: str, node: str = "") -> "RestoreSource":
         """Return the source of one of the listed backups."""
-        settings = self.settings if self.credentials else {"backup_to": place}
+        settings = self.settings if self.credentials else {"backup_to": location}
         return replace(self, settings=settings, node=node, lists_only=False)
 
     @contextmanager
@@ -84,13 +84,13 @@ class RestoreSource:
     def list_backups(self, home: Home, own: Secrets | None = None) -> list[BackupOverview]:
         """Describe the backups here and on the other connected disks, the newest first. Raises CommandError."""
         backups = self._backups_here(home, own)
-        others = set() if self.credentials else {str(found.folder) for found in found_backups()}
-        for place in sorted(others - {self.settings["backup_to"]}):
+        others = set() if self.credentials else {str(offer.folder) for offer in found_backups()}
+        for location in sorted(others - {self.settings["backup_to"]}):
             try:
-                backups += self.chosen(place)._backups_here(home, own)
+                backups += self.chosen(location)._backups_here(home, own)
             except CommandError as error:
                 backups.append(
-                    BackupOverview(place=place, id="", node="", computer="", at=0, sessions=0, problem=str(error))
+                    BackupOverview(place=location, id="", node="", computer="", at=0, sessions=0, problem=str(error))
                 )
         return sorted(backups, key=lambda backup: -backup["at"])
 

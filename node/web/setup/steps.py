@@ -118,12 +118,12 @@ class SetupSteps:
         self.restoration = RestoreAttempt(self.home, source)
         self.step = SetupStep.RESTORING
 
-    def restore_listed(self, place: str, node: str) -> None:
+    def restore_listed(self, location: str, node: str) -> None:
         """Start restoring one of the backups that the last attempt has listed."""
         attempt = self.restoration
-        if attempt is None or (place, node) not in [(backup["place"], backup["id"]) for backup in attempt.backups]:
+        if attempt is None or (location, node) not in [(backup["place"], backup["id"]) for backup in attempt.backups]:
             raise UsageError("this backup is not in the list: list the backups again")
-        self.restore(attempt.source.chosen(place, node))
+        self.restore(attempt.source.chosen(location, node))
 
     def check_restore(self) -> None:
         """Wait a little for the restore. Return to its form if there is a choice to make, or an error to raise."""
