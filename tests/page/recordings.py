@@ -86,6 +86,14 @@ def shared_desktop() -> Made:
     )
 
 
+def slow_start() -> Made:
+    """Return a session whose only gap is the three seconds before its first frame."""
+    parts = [films.picture("64x48", 10, 2)]
+    made = seal(terms(streams=(Stream.VIDEO,)), {Stream.VIDEO: parts}, {(Stream.VIDEO, 0): 1})
+    gap = GapNote(Stream.VIDEO, 0, Millis(STARTED), Millis(STARTED + 3000), "it was starting")
+    return retold(made, ended=Millis(STARTED + 23_000), gaps=(gap,))
+
+
 def early_release() -> Made:
     """Return a session as FFmpeg recorded it in the first release: two seconds, a gap until 30 s, and two more."""
     parts = [films.picture("64x48", 10, 2), films.picture("96x64", 10, 2)]

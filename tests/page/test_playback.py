@@ -13,7 +13,7 @@ from node.sessions.export.proof_page import page_beside, page_with
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
 from tests.browser import BY_ID, Browser, browser
-from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop
+from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop, slow_start
 from tests.pipeline.packagings import PHRASE, playable, zipped
 from tests.pipeline.sessions import small
 from tests.system.scenes import LOWER, SCROLLED, TOLERANCE, UPPER, Scene
@@ -159,6 +159,11 @@ async def test_page_plays_a_recording_with_its_audit_trail(kind: str, tmp_path: 
         await until(page, "$('video')?.videoWidth === 64 && !$('trail').hidden")
         await page.press("#play")
         await until(page, "$('video').ended && $('video').videoWidth === 96 && $('video').currentTime > 31")
+
+        (tmp_path / "slow.html").write_bytes(page_with([playable(slow_start())]))
+        await page.show(tmp_path / "slow.html")
+        await page.says("The picture took 3 seconds to start, and the recorder noted no gaps after that.")
+        await page.says("it was starting")
 
 
 async def test_page_shows_nothing_that_it_cannot_verify_or_decode(tmp_path: Path) -> None:

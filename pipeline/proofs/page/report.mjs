@@ -1,4 +1,5 @@
 // Turns a verdict into the report: a headline, answers to an auditor's questions, and the technical details.
+import { VIDEO } from "./archive.mjs"
 import { NO_SIGNER, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
 import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
@@ -118,9 +119,16 @@ function missingItems({ manifest, deletion, withChunks }, found, trail) {
   return [...[...sentences, ...gaps].map((sentence) => ["open", plainText(sentence)]), ...notes]
 }
 
+/** Returns the sentence about a manifest's gaps. The wait for the first picture interrupts nothing. */
+function gapSummary({ gaps, ended }) {
+  const [{ stream, offset, first, last }] = gaps
+  const isLateStart = gaps.length === 1 && stream === VIDEO && Number(offset) === 0 && Number(last) - Number(first) < Number(ended) - Number(last)
+  return isLateStart ? label("startsLate", formatLength(Number(last) - Number(first))) : label("hasGaps", joinGaps(gaps).length)
+}
+
 /** Returns the sentences under the headline that say whether the recording is complete. */
 function completeness({ manifest, deletion, withChunks }, trail) {
-  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && label("hasGaps", joinGaps(manifest.gaps).length), !manifest.complete && label("endedEarly")]
+  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && gapSummary(manifest), !manifest.complete && label("endedEarly")]
   const whole = lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
   return trail?.unobserved.length || trail?.dropped || trail?.unreadable ? `${whole} ${label("trailHasGaps")}` : whole
 }
