@@ -133,6 +133,7 @@ class Terminal:
             if match := re.search(pattern, output):
                 self.environment[name] = match[1]
         output = output.replace(str(home), "~").replace(f"{self._directory}/", "")
+        output = output.replace(f"records, from {os.uname().nodename}", "records, from laptop")
         return without_busy_gaps(output.replace(self._web_address, WEB_ADDRESS))
 
     async def _finish(self, text: str, environment: dict[str, str]) -> str:
