@@ -194,7 +194,7 @@ class Owner:
         shutil.rmtree(self.machine.path)
         if self.rng.random() < 0.5:
             self.run("keys", "import", keys)
-        self.run("backup", "restore", self.machine.path, "--keys", keys, *self.machine.to)
+        self.run("backup", "restore", self.machine.path, "--replace-original", "--keys", keys, *self.machine.to)
         self.run("recover")
         self.live = {name: one for name, one in self.saved.items() if name not in self.deleted}
         for name in self.unfinished.keys() - self.deleted.keys():
