@@ -19,7 +19,7 @@ from node.backup.paths import BackupSource, FileChecks
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.log import EventLog
-from node.upkeep.schedule import JobOutcome, UpkeepJob
+from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
@@ -33,12 +33,12 @@ _SCOPES: Final = {
 }
 
 
-def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> JobOutcome:
+def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> UpkeepOutcome:
     """Back up to every connected destination. Raises CommandError."""
     try:
         runs = back_up_connected(home, secrets, checks, progress=progress)
     except BackupRunningError as error:
-        return JobOutcome(waiting={"lock": str(error)})
+        return UpkeepOutcome(waiting={"lock": str(error)})
     log = EventLog()
     for run in runs:
         for warning in run.warnings:
@@ -49,12 +49,12 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
             log.warning("backup.incomplete", place=run.location, reason=run.result.faults[0])
         else:
             log.info("backup.made", place=run.location)
-    return JobOutcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
+    return UpkeepOutcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
 
 
 def check_job(
     home: Home, secrets: Secrets, job: UpkeepJob, now: int, progress: ProgressCallback, checks: FileChecks | None
-) -> JobOutcome:
+) -> UpkeepOutcome:
     """Check and repair the connected destinations. Damage is each check's own result. Raises CommandError."""
     targets = connected_destinations(home)
     if job is UpkeepJob.READ_BACK:
@@ -62,7 +62,7 @@ def check_job(
         due = {locations.get(key) for key in find_destinations(home.backups, home.config(), now).unchecked}
         targets = [config for config in targets if config.backup_to in due]
     elif not targets:
-        return JobOutcome(_NO_DISK)
+        return UpkeepOutcome(_NO_DISK)
     source = BackupSource.of(home, checks)
     problems, waiting = [], {}
     for config in targets:
@@ -75,17 +75,17 @@ def check_job(
             problems.append(str(error))
         else:
             EventLog().info("backup.tried", place=config.backup_to)
-    return JobOutcome("; ".join(problems), waiting)
+    return UpkeepOutcome("; ".join(problems), waiting)
 
 
-def erasure_job(home: Home, secrets: Secrets) -> JobOutcome:
+def erasure_job(home: Home, secrets: Secrets) -> UpkeepOutcome:
     """Apply the deletions. The result has a row for each destination. Raises CommandError."""
     results = erase_from_backups(home, secrets)
     for result in results:
         if result.remaining:
             EventLog().warning("backup.destination", reason=result.message)
     waiting = {result.destination.key: result.message for result in results if result.is_temporary}
-    return JobOutcome(waiting=waiting, result=[result.row() for result in results])
+    return UpkeepOutcome(waiting=waiting, result=[result.row() for result in results])
 
 
 def main(folder: str, fd: str, work: str) -> int:
@@ -102,7 +102,7 @@ def main(folder: str, fd: str, work: str) -> int:
         else:
             outcome = check_job(home, secrets, UpkeepJob.DRILL, wall_ms(), lambda _done, _total: None, None)
     except CommandError as error:
-        outcome = JobOutcome(str(error))
+        outcome = UpkeepOutcome(str(error))
     sys.stdout.write(outcome.obstacle)
     return 1 if outcome.obstacle else 0
 

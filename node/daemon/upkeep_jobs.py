@@ -23,7 +23,7 @@ from node.home.data_directory import Home
 from node.log import EventLog
 from node.runtime import entrypoint
 from node.upkeep.hosting import HostLock
-from node.upkeep.schedule import RULES, JobOutcome, UpkeepHost, UpkeepJob, due_jobs
+from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
 from node.upkeep.state import count_sessions, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
@@ -43,15 +43,15 @@ class JobContext:
     cpu_share: float = 1
 
 
-def _survey(context: JobContext) -> JobOutcome:
+def _survey(context: JobContext) -> UpkeepOutcome:
     """Count the sessions for a host that cannot: a recorder opens the store itself, and a listener stays small."""
     from node.sessions.read_home import open_for_reading
 
     with open_for_reading(context.home.records) as reader:
-        return JobOutcome(result=count_sessions(reader.count))
+        return UpkeepOutcome(result=count_sessions(reader.count))
 
 
-def _change_store(context: JobContext, *, closes_sessions: bool) -> JobOutcome:
+def _change_store(context: JobContext, *, closes_sessions: bool) -> UpkeepOutcome:
     import trio
 
     from node.sessions.deletions.worker import log_retention
@@ -78,56 +78,56 @@ def _change_store(context: JobContext, *, closes_sessions: bool) -> JobOutcome:
         try:
             trio.run(change)
         except StoreBusyError as error:
-            return JobOutcome(waiting={"store": str(error)})
-    return JobOutcome()
+            return UpkeepOutcome(waiting={"store": str(error)})
+    return UpkeepOutcome()
 
 
-def _request_timestamps(context: JobContext) -> JobOutcome:
+def _request_timestamps(context: JobContext) -> UpkeepOutcome:
     import trio
 
     from node.sessions.timestamps.requests import request_timestamps
 
     result = trio.run(request_timestamps, context.home, None, lambda received: context.progress(received, 0))
-    return JobOutcome(waiting={url: f"{url}: {result.failures.get(url, 'no response')}" for url in result.waiting})
+    return UpkeepOutcome(waiting={url: f"{url}: {result.failures.get(url, 'no response')}" for url in result.waiting})
 
 
-def _back_up(context: JobContext) -> JobOutcome:
+def _back_up(context: JobContext) -> UpkeepOutcome:
     from node.backup.scheduler import back_up_job
     from node.lost_files import BACKUP_CHECKS
 
     return back_up_job(context.home, context.keys(), context.progress, BACKUP_CHECKS)
 
 
-def _erase(context: JobContext) -> JobOutcome:
+def _erase(context: JobContext) -> UpkeepOutcome:
     from node.backup.scheduler import erasure_job
 
     return erasure_job(context.home, context.keys())
 
 
-def _check_backups(job: UpkeepJob, context: JobContext) -> JobOutcome:
+def _check_backups(job: UpkeepJob, context: JobContext) -> UpkeepOutcome:
     from node.backup.scheduler import check_job
     from node.lost_files import BACKUP_CHECKS
 
     return check_job(context.home, context.keys(), job, context.now(), context.progress, BACKUP_CHECKS)
 
 
-def _index(context: JobContext) -> JobOutcome:
+def _index(context: JobContext) -> UpkeepOutcome:
     from node.search.indexer import update_index
 
     problems = update_index(context.home, context.keys(), context.cpu_share, lambda _line: context.progress(0, 0))
-    return JobOutcome(waiting={"index": problems[-1]} if problems else {})
+    return UpkeepOutcome(waiting={"index": problems[-1]} if problems else {})
 
 
-def _check_health(context: JobContext) -> JobOutcome:
+def _check_health(context: JobContext) -> UpkeepOutcome:
     from node.files.failures import clear_failure
     from node.health.monitor import check_once
 
     check_once(context.home, context.now())
     clear_failure(context.home.path, "health")
-    return JobOutcome()
+    return UpkeepOutcome()
 
 
-JOBS: Final[dict[UpkeepJob, Callable[[JobContext], JobOutcome]]] = {
+JOBS: Final[dict[UpkeepJob, Callable[[JobContext], UpkeepOutcome]]] = {
     UpkeepJob.SURVEY: _survey,
     UpkeepJob.RECOVERY: partial(_change_store, closes_sessions=True),
     UpkeepJob.RETENTION: partial(_change_store, closes_sessions=False),
@@ -146,13 +146,13 @@ def run_pass(
     host: UpkeepHost,
     now: Callable[[], Millis] = wall_ms,
     skip: Collection[UpkeepJob] = (),
-) -> dict[UpkeepJob, JobOutcome]:
+) -> dict[UpkeepJob, UpkeepOutcome]:
     """Run each due job once in this process, unless another is the host. The store must not be open in it."""
     from node.backup.checks.due import find_destinations
     from node.upkeep.triggers import read_triggers
 
     context = JobContext(home, lambda: secrets, now)
-    outcomes = dict[UpkeepJob, JobOutcome]()
+    outcomes = dict[UpkeepJob, UpkeepOutcome]()
     with closing(HostLock(home, host)) as lock:
         if not lock.claim():
             return outcomes
@@ -173,11 +173,11 @@ def run_pass(
     return outcomes
 
 
-def _attempt(job: UpkeepJob, context: JobContext) -> JobOutcome:
+def _attempt(job: UpkeepJob, context: JobContext) -> UpkeepOutcome:
     try:
         return JOBS[job](context)
     except (CommandError, OSError) as error:
-        return JobOutcome(entrypoint.explain(error, [context.home.path])[0] or repr(error))
+        return UpkeepOutcome(entrypoint.explain(error, [context.home.path])[0] or repr(error))
 
 
 def main(folder: str, name: str, fd: str = "") -> int:
@@ -206,7 +206,7 @@ def main(folder: str, name: str, fd: str = "") -> int:
         _print(asdict(JOBS[job](JobContext(home, keys, wall_ms, progress, share))))
         return DONE
 
-    code = entrypoint.run(work, lambda error: _print(asdict(JobOutcome(str(error)))), [home.path])
+    code = entrypoint.run(work, lambda error: _print(asdict(UpkeepOutcome(str(error)))), [home.path])
     gc.freeze()  # collecting the modules at exit would take a quarter of a short job's CPU time
     return code
 

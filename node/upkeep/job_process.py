@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import trio
 
 from node.home.data_directory import Home
-from node.upkeep.schedule import JobOutcome, UpkeepJob
+from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
 from node.wallet.child_keys import offer_keys
 from node.wallet.vault import Secrets
 from pipeline.child import child
@@ -17,7 +17,7 @@ from pipeline.programs import python_command
 Progress = Callable[[int, int], None]
 
 
-async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, progress: Progress) -> JobOutcome:
+async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, progress: Progress) -> UpkeepOutcome:
     """Run a job to its end. Cancelling kills the process, which every job survives. Raises OSError."""
     outcome = None
     with ExitStack() as stack:
@@ -35,6 +35,6 @@ async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, prog
                     if isinstance(message, list):
                         progress(*message)
                     else:
-                        outcome = JobOutcome(message["problem"], message["waiting"], message["result"])
+                        outcome = UpkeepOutcome(message["problem"], message["waiting"], message["result"])
             status = await running.wait()
-    return outcome or JobOutcome(f"its process exited with status {status}: see the log of the service")
+    return outcome or UpkeepOutcome(f"its process exited with status {status}: see the log of the service")

@@ -78,7 +78,7 @@ OVERDUE_MS: Final = DAY_MS
 
 
 @dataclass(frozen=True, slots=True)
-class JobOutcome:
+class UpkeepOutcome:
     """How one run of a job ended."""
 
     problem: str = ""
@@ -143,7 +143,7 @@ def after_start(state: JobState | None, now: int) -> JobState:
     return {**state, "unfinished_since": min(state["unfinished_since"] or now, now)}
 
 
-def after_end(state: JobState, trigger: str, outcome: JobOutcome, now: int) -> JobState:
+def after_end(state: JobState, trigger: str, outcome: UpkeepOutcome, now: int) -> JobState:
     """Return the state of a job whose run has ended."""
     since = {subject: min(wait["since"], now) for subject, wait in state["waiting"].items()}
     waiting = {subject: Wait(since=since.get(subject, now), message=text) for subject, text in outcome.waiting.items()}

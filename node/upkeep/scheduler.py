@@ -28,7 +28,7 @@ from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.transport_setup import open_exit_socks
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import RULES, JobOutcome, UpkeepHost, UpkeepJob, due_jobs
+from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
 from node.upkeep.state import SessionCounts, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from node.upkeep.triggers import INDEX_OFF, read_triggers
 from node.wallet.passphrases import public_node_id
@@ -53,7 +53,7 @@ class OwnStore:
 
     count: Callable[[], SessionCounts]
     may_back_up: Callable[[], bool]
-    jobs: Mapping[UpkeepJob, Callable[[], Awaitable[JobOutcome]]] = field(default_factory=dict)
+    jobs: Mapping[UpkeepJob, Callable[[], Awaitable[UpkeepOutcome]]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -99,7 +99,7 @@ class UpkeepScheduler:
         self._disks_changed = trio.Event()
         self.requested = list[UpkeepJob]()
         self.running = dict[UpkeepJob, JobRun]()
-        self.outcomes = dict[UpkeepJob, JobOutcome]()
+        self.outcomes = dict[UpkeepJob, UpkeepOutcome]()
         """How each job last ended in this process."""
 
     def wake(self) -> None:
@@ -255,7 +255,7 @@ class UpkeepScheduler:
             run.ended.set()
             self.wake()
 
-    async def run_now(self, job: UpkeepJob, run: JobRun | None = None) -> JobOutcome:
+    async def run_now(self, job: UpkeepJob, run: JobRun | None = None) -> UpkeepOutcome:
         """Run a job without waiting for its lane, and end it if it hangs."""
         last = self._state["jobs"].get(job)
         failures = max(0, last["retries"]) if last and last["problem"] else 0
@@ -274,8 +274,8 @@ class UpkeepScheduler:
                 secrets = None if job in _KEYLESS else await self._keys()
                 return await run_in_child(self._home, job, secrets, on_progress)
             except Exception as error:
-                return JobOutcome(explain(error, [self._home.path])[0] or repr(error))
-        return JobOutcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
+                return UpkeepOutcome(explain(error, [self._home.path])[0] or repr(error))
+        return UpkeepOutcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
 
     async def _watch_disks(self) -> None:
         """Look for destinations in a thread, because a network file system or a failing disk can hang."""

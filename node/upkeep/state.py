@@ -9,7 +9,7 @@ from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
-from node.upkeep.schedule import JobOutcome, JobState, UpkeepJob, after_end, after_start
+from node.upkeep.schedule import JobState, UpkeepJob, UpkeepOutcome, after_end, after_start
 
 _HEALTH_ATTEMPTS: Final = 3
 
@@ -63,7 +63,7 @@ def note_start(state: UpkeepState, job: UpkeepJob, now: int) -> None:
     state["jobs"][job] = after_start(state["jobs"].get(job), now)
 
 
-def note_end(home: Home, state: UpkeepState, job: UpkeepJob, trigger: str, outcome: JobOutcome, now: int) -> None:
+def note_end(home: Home, state: UpkeepState, job: UpkeepJob, trigger: str, outcome: UpkeepOutcome, now: int) -> None:
     """Update the state for a run that has ended. The health check alerts for every job but itself."""
     after = state["jobs"][job] = after_end(state["jobs"][job], trigger, outcome, now)
     if job is UpkeepJob.SURVEY and not outcome.problem:

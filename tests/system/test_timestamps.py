@@ -183,7 +183,7 @@ def test_upkeep_requests_missing_timestamps(owner: Owner) -> None:
     session = owner.record()
     assert len(owner.tokens(session)) == 2
     second.response = None
-    run_pass(Home(owner.home), None, UpkeepHost.LOGIN, skip={UpkeepJob.HEALTH})
+    run_pass(owner.home, None, UpkeepHost.LOGIN, skip={UpkeepJob.HEALTH})
     assert len(owner.tokens(session)) == 4
 
 

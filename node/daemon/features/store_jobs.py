@@ -9,7 +9,7 @@ from node.sessions.deletions.queries import needs_cleanup
 from node.sessions.deletions.retention import Retention
 from node.sessions.deletions.worker import log_retention
 from node.sessions.recording.open_sessions import OpenSessions
-from node.upkeep.schedule import JobOutcome
+from node.upkeep.schedule import UpkeepOutcome
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,17 +22,17 @@ class StoreJobs:
     log: EventLog
     on_deleted: Callable[[], None] = lambda: None
 
-    async def recover(self) -> JobOutcome:
+    async def recover(self) -> UpkeepOutcome:
         """Close abandoned sessions, and erase what was postponed or has arrived from another device."""
         await self.sessions.check()
         if needs_cleanup(self.deletions.library.store):
             await self.deletions.finish()
-        return JobOutcome()
+        return UpkeepOutcome()
 
-    async def expire(self) -> JobOutcome:
+    async def expire(self) -> UpkeepOutcome:
         """Apply the retention policy."""
         deleted, coming = await self.retention.apply()
         log_retention(self.log, deleted, coming)
         if deleted:
             self.on_deleted()
-        return JobOutcome()
+        return UpkeepOutcome()

@@ -18,7 +18,7 @@ from node.log import EventLog
 from node.upkeep import scheduler
 from node.upkeep.hosting import HostLock, is_hosted
 from node.upkeep.problems import upkeep_problems
-from node.upkeep.schedule import JobOutcome, UpkeepHost, UpkeepJob
+from node.upkeep.schedule import UpkeepHost, UpkeepJob, UpkeepOutcome
 from node.upkeep.scheduler import OwnStore, UpkeepScheduler
 from node.upkeep.state import count_sessions
 from node.wallet.new_home import create_home
@@ -43,7 +43,7 @@ class World:
 
     async def run_job(self, _home, job, host, progress):
         self.started.append((job, host))
-        return await self.behaviour[job](progress) if job in self.behaviour else JobOutcome()
+        return await self.behaviour[job](progress) if job in self.behaviour else UpkeepOutcome()
 
     async def runs(self, job, seconds):
         """Return the host of each run that starts in the next seconds."""
@@ -138,7 +138,7 @@ async def test_requested_test_reports_progress_and_may_take_hours(world, autojum
         for done in range(3):
             progress(done, 3)
             await trio.sleep(2000)
-        return JobOutcome("unplugged")
+        return UpkeepOutcome("unplugged")
 
     world.behaviour[UpkeepJob.FULL_DRILL] = slow
     async with world.host(UpkeepHost.ACCESS) as upkeep:
