@@ -15,6 +15,7 @@ import trio
 
 import tests.conftest  # noqa: F401 - the guards against outside connections
 from node import cli
+from node.alerts import overflow
 from node.health import check_network, check_system
 from node.search import ocr_check
 from node.state_catalog import STATE_FILES
@@ -47,7 +48,7 @@ def prepare(root):
     """Isolate this process from the user's session, and remove the costs that do not depend on a data directory."""
     for name in [name for name in os.environ if name.startswith(("XDG_", "LUCID_", "DBUS_")) or "DISPLAY" in name]:
         del os.environ[name]
-    os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"
+    overflow.MEMORY = root  # so that no copy outlives its case
     os.environ.update(HOME=str(root), XDG_RUNTIME_DIR=str(root), LUCID_PASSPHRASE_FILE=str(root / "passphrase"))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     for module in (vault, sign_in_factors):

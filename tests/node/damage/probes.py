@@ -13,7 +13,7 @@ from node.access.devices import load_record
 from node.access.reports import AccessReports
 from node.access.sign_in import SignInGuard
 from node.exits import DONE, NO
-from node.health.monitor import AlertWriteError, check_once
+from node.health.monitor import check_once
 from node.log import EventLog
 from node.sharing.links.sign_in_messages import SignIn
 from node.sharing.policies.policy_file import read_policy
@@ -160,10 +160,7 @@ def guest_probes(used):
         return Outcome(DONE, accounts.visitor(accounts.redeem_link(accounts.create_local_link())).scopes)
 
     def check_health():
-        try:
-            check_once(home, wall_ms())
-        except AlertWriteError:
-            return Outcome(NO)
+        check_once(home, wall_ms())
         return Outcome(DONE)
 
     return [
