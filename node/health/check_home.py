@@ -10,7 +10,9 @@ from consensus.records import unpack
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.appliance import recovery
+from node.backup.checks.results import COVERAGE_DAYS
 from node.backup.last_run import (
+    DAY_MS,
     SCRUB,
     backup_command,
     incomplete_warning,
@@ -247,6 +249,8 @@ def check_backup(home: Home) -> Iterator[Finding]:
     account = load_backup_status(home.backups)
     if wanted := overdue_warning(account, wall_ms()) if config.backup_to else incomplete_warning(account):
         yield Finding("backup.late", wanted)
+    elif absent := [*_long_absences(home, config.backup_to)]:
+        yield Finding("backup.late", "; ".join(absent))
     try:
         status = protection_status(home)
     except CommandError:
@@ -264,6 +268,15 @@ def check_backup(home: Home) -> Iterator[Finding]:
         advice = "; ".join([f"back up to another disk with {command}", *_left_out(home)])
         where = "neither fully replicated nor backed up" if home.network.exists() else "only on this disk"
         yield Finding("sessions.unprotected", f"{sessions} {where}: {advice}")
+
+
+def _long_absences(home: Home, configured: str) -> Iterator[str]:
+    """Describe each destination that has dropped out of the rotation. A lost or wiped disk looks the same."""
+    for receipt in load_receipts(home.backups):
+        days = (wall_ms() - receipt.made) // DAY_MS
+        if receipt.made and days > COVERAGE_DAYS and receipt.destination.is_automatic(configured):
+            retire = f"lucid-node backup retire {shell_word(receipt.destination.name)}"
+            yield f"{receipt.label} has had no backup for {days} days: connect it, or run `{retire}`"
 
 
 def _check_bucket_keys(home: Home) -> Iterator[Finding]:

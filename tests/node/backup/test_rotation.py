@@ -1,6 +1,7 @@
 """Each disk and bucket keeps its own contents and pending deletions, wherever it is mounted."""
 
 import shutil
+import time
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from node.backup.destinations.manage import add_destination
 from node.backup.destinations.presence import all_destinations, backup_targets, connected_disks
 from node.backup.destinations.rotation import back_up_connected
 from node.backup.erasure import erase_from_backups
+from node.health.check_home import check_backup
 from node.health.status import protection_status
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore
@@ -201,3 +203,17 @@ def test_bucket_keeps_its_own_options_and_failure(cloud: Machine, server: FakeS3
     assert cloud.run("backup", "add", "Cloud").code == 0, "adding it again starts over"
     assert cloud.run("backup", "add", disk.with_name("another")).code == 0
     assert [each.name for each in all_destinations(cloud.home.backups) if each.append_only] == ["Cloud"]
+
+
+@pytest.mark.usefixtures("session")
+def test_disk_that_never_returns_is_reported_until_it_is_retired(machine, monkeypatch):
+    def late():
+        return [finding.mend for finding in check_backup(machine.home) if finding.code == "backup.late"]
+
+    real = time.time_ns
+    monkeypatch.setattr("time.time_ns", lambda: real() + 31 * 86_400 * 10**9)
+    assert back_up(machine) == ["Red"]
+    (warning,) = late()
+    assert warning.endswith("has had no backup for 31 days: connect it, or run `lucid-node backup retire Blue`")
+    machine.run("backup", "retire", "Blue")
+    assert late() == []
