@@ -11,10 +11,10 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 from functools import partial
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Millis
-from consensus.records import pack, unpack
+from consensus.records import Added, pack, unpack
 from node.exits import NotFoundError, UnavailableError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
@@ -66,6 +66,12 @@ class DeviceDesktop:
     account: str = ""
     """Another account under which they run, without a sandbox."""
     is_sandboxed: bool = True
+    application: Annotated[str, Added()] = ""
+    """The command of the only program on the desktop, which runs only during a visit. It excludes `session`."""
+    layout: Annotated[str, Added()] = ""
+    """The fixed XKB layout of that application's desktop. By default, any character can be typed."""
+    storage_bytes: Annotated[int | None, Added()] = None
+    """How much the sandbox may store, or None for the default limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +95,12 @@ class AccessDevice:
     """The step of the last TOTP code that was accepted. No code works twice."""
     has_expired: bool = False
     """Whether the expiry has been seen, so that setting the clock back does not undo it."""
+    is_owner: Annotated[bool, Added()] = False
+    """Whether it is marked as the owner's, and may therefore make a rescue visit."""
+    needs_admission: Annotated[bool, Added()] = False
+    """Whether each visit waits until the owner admits it."""
+    idle_s: Annotated[int | None, Added()] = None
+    """The seconds without input after which a visit ends, or None for no limit."""
 
 
 @dataclass(frozen=True, slots=True)
