@@ -72,11 +72,15 @@ async def open_devices(
     is_window: bool = False,
     portal: PortalSession | None = None,
     count: InputCounter = ignore_input,
+    layout: str = "",
 ) -> AsyncIterator[Devices]:
-    """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError."""
+    """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError.
+
+    `layout` names the fixed keyboard layout of a virtual desktop.
+    """
     async with AsyncExitStack() as stack:
         if portal is None:
-            devices = await _open_direct(stack, display, monitor, count, is_window=is_window)
+            devices = await _open_direct(stack, display, monitor, count, layout, is_window=is_window)
         else:
             devices = await _open_portal(stack, display, portal, count)
         try:
@@ -89,14 +93,14 @@ async def open_devices(
 
 
 async def _open_direct(
-    stack: AsyncExitStack, display: str, monitor: str, count: InputCounter, *, is_window: bool
+    stack: AsyncExitStack, display: str, monitor: str, count: InputCounter, layout: str, *, is_window: bool
 ) -> Devices:
     """Open the devices of an X display, or of a compositor with the protocols of wlroots."""
     open_clipboard: Callable[[], Clipboard]
     open_injector: Callable[[], InputInjector]
     if (session := await trio.to_thread.run_sync(session_of, display)) is None:
         open_clipboard = partial(X11Clipboard, display)
-        open_injector = partial(X11InputInjector, display, monitor, count)
+        open_injector = partial(X11InputInjector, display, monitor, count, layout)
     else:
         open_clipboard = partial(WaylandClipboard, session)
         open_injector = partial(WaylandInputInjector, session, monitor, display if ":" in display else "", count)

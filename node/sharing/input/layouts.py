@@ -90,7 +90,7 @@ class Layouts:
         if held:  # programs take Ctrl+С in a Cyrillic layout for Ctrl+C, if another layout has C on that key
             key = next((other[keysym] for other in self._layouts if keysym in other), None)
             return () if key is None else (stroke(key, by_code=True),)
-        parts = _composition(keysym)
+        parts = composition(keysym)
         return tuple(stroke(keys[part]) for part in parts) if all(part in keys for part in parts) else ()
 
 
@@ -100,7 +100,7 @@ def _stroke(key: _LayoutKey, held: tuple[int, ...], *, by_code: bool) -> Stroke:
     return Stroke(key.code - _EVDEV_OFFSET, True, tuple(dict.fromkeys(held + _LEVELS[key.mask])))
 
 
-def _composition(keysym: int) -> tuple[int, ...]:
+def composition(keysym: int) -> tuple[int, ...]:
     """Return the dead key and the character that compose a Latin-1 character, or nothing."""
     if keysym >= 256:
         return ()

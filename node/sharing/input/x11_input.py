@@ -14,7 +14,7 @@ from typing import Final
 from Xlib import XK, X, error
 from Xlib.ext import xtest
 
-from node.sharing.input.events import DesktopState, InputEvent
+from node.sharing.input.events import DesktopState, InputEvent, InputRefusedError
 from node.sharing.input.injector import (
     RETRY_S,
     InputCounter,
@@ -25,6 +25,7 @@ from node.sharing.input.injector import (
 )
 from node.sharing.input.input_queue import NEAR_PIXELS
 from node.sharing.input.key_readers import KeyReaders
+from node.sharing.input.layouts import composition
 from node.sharing.input.owner_activity import OwnerActivity
 from node.sharing.input.x11_barrier import XBarrier
 from node.sharing.input.x11_keyboard import XKeyboard
@@ -47,14 +48,18 @@ _COPY_KEYS: Final = frozenset({(XK.XK_c, "c"), (XK.XK_C, "cs"), (XK.XK_x, "c"), 
 class X11InputInjector(InputInjector):
     """Injects input into one X display."""
 
-    def __init__(self, display: str, monitor: str = "", count: InputCounter = ignore_input) -> None:
-        """Connect to a whole display, or to one of its monitors. Raises NoDisplayError."""
+    def __init__(self, display: str, monitor: str = "", count: InputCounter = ignore_input, layout: str = "") -> None:
+        """Connect to a whole display, or to one of its monitors. Raises NoDisplayError.
+
+        `layout` names the display's keyboard layout if that is fixed, so that no character may be added to it.
+        """
         super().__init__(count)
         self._name = display
         self._monitor = monitor
+        self._layout = layout
         self._display = open_display(display)
         self._readers = KeyReaders(self._display)
-        self._keyboard = XKeyboard(self._display, self._readers, self._check_stall)
+        self._keyboard = XKeyboard(self._display, self._readers, self._check_stall, is_fixed=bool(layout))
         self._barrier = XBarrier(display)
         self._owner = OwnerActivity(display)
         self._root = self._display.screen().root
@@ -215,7 +220,12 @@ class X11InputInjector(InputInjector):
 
     def _stroke(self, keysym: int, modifiers: str, coming: Sequence[int]) -> bool:
         if not self._keyboard.stroke(keysym, modifiers):
-            self._keyboard.borrow(keysym, modifiers, coming)
-            return False
+            if not self._layout:
+                self._keyboard.borrow(keysym, modifiers, coming)
+                return False
+            if set(modifiers) - {"s"} or not self._keyboard.compose(composition(keysym)):
+                raise InputRefusedError(
+                    f"the keyboard layout “{self._layout}” has no key for a character, so paste such text instead"
+                )
         self._display.sync()
         return True

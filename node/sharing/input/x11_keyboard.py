@@ -7,7 +7,7 @@ the keyboard before it can see the release that closes it.
 """
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -26,6 +26,9 @@ LEVEL_5 = 0xFE11
 """ISO_Level3_Shift (AltGr) and ISO_Level5_Shift."""
 NO_KEY: Final = 8
 NO_SPARE_KEY: Final = "the owner's keyboard layout has no spare key for a character, so paste such text instead"
+_CHARACTER_KEYS: Final = frozenset({*range(10, 62), 65, 94, 97, 132})
+"""The codes of the character keys of US, ISO and Japanese keyboards."""
+_RIGHT_ALT: Final = 108
 _LOCKS: Final = frozenset({XK.XK_Caps_Lock, XK.XK_Shift_Lock, XK.XK_Num_Lock})
 _MODIFIERS: Final = (
     *(XK.XK_Control_L, XK.XK_Control_R, XK.XK_Alt_L, XK.XK_Alt_R, XK.XK_Super_L, XK.XK_Super_R),
@@ -43,8 +46,14 @@ class _KeyPosition(NamedTuple):
 class XKeyboard:
     """The guest's keyboard on one X display."""
 
-    def __init__(self, connection: Any, readers: KeyReaders, before_write: Callable[[], None]) -> None:
-        """Initialise XKB on the connection. `before_write` may raise to abandon an event. Raises NoDisplayError."""
+    def __init__(
+        self, connection: Any, readers: KeyReaders, before_write: Callable[[], None], *, is_fixed: bool = False
+    ) -> None:
+        """Initialise XKB on the connection. Raises NoDisplayError.
+
+        `before_write` may raise to abandon an event. With `is_fixed`, only the keys of a real keyboard are used.
+        """
+        self._find = _find_physical if is_fixed else _find
         self._before_write = before_write
         self._display = connection
         self._xkb = Xkb(connection)
@@ -68,7 +77,7 @@ class XKeyboard:
         keymap, state, held = self._read()
         keys = list[_KeyPosition]()
         for keysym in keysyms:
-            key = _find(keymap, state, keysym, modifiers)
+            key = self._find(keymap, state, keysym, modifiers)
             # Programs take a release and a press of one key at the same instant for auto-repeat.
             if key is None or (keys and key.code == keys[-1].code):
                 break
@@ -92,6 +101,12 @@ class XKeyboard:
                     self._keys(X.KeyPress, [key.code])
                     self._keys(X.KeyRelease, [key.code])
         return len(keys)
+
+    def compose(self, keysyms: Sequence[int]) -> bool:
+        """Type a dead key and its character, or neither: a lone dead key would change the next character."""
+        keymap, state, _ = self._read()
+        codes = {key.code for keysym in keysyms if (key := self._find(keymap, state, keysym, ""))}
+        return len(codes) == len(keysyms) and bool(self.strokes(keysyms, ""))
 
     def release_modifiers(self) -> None:
         """Complete the last shortcut."""
@@ -243,6 +258,15 @@ def _bits(keymap: Keymap, modifiers: str) -> int:
     meta = keymap.bit(XK.XK_Super_L) or X.Mod4Mask
     bits = {"c": X.ControlMask, "s": X.ShiftMask, "a": alt, "m": meta}
     return sum({bits[letter] for letter in modifiers if letter in bits})
+
+
+def _find_physical(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPosition | None:
+    """Like `_find`, but without the characters that XKB adds to every layout, which an RDP client cannot pass on."""
+    key = _find(keymap, state, keysym, modifiers)
+    if key is None or keysym in FUNCTION_KEYS:
+        return key
+    lacks_alt_gr = key.modifiers & keymap.bit(LEVEL_3) and _RIGHT_ALT not in keymap.codes(LEVEL_3)
+    return key if key.code in _CHARACTER_KEYS and not lacks_alt_gr else None
 
 
 def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPosition | None:
