@@ -29,7 +29,7 @@ from node.sharing.links.websocket_stream import WebSocketStream
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.viewer_file import send_viewer
 
-UNKNOWN_VISIT: Final = "this visit has ended: sign in again"
+UNKNOWN_VISIT: Final = "the machine no longer knows this visit, as after a restart: sign in again"
 _CONNECTIONS: Final = 1_024
 """More than GatewayConnections allows, so that it decides which connection has to go."""
 

@@ -3,6 +3,7 @@
 import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 import trio
@@ -24,6 +25,8 @@ from node.access.publication import Publication
 from node.access.reports import AccessReports
 from node.access.sign_in import SignInGuard
 from node.access.virtual_desktops import VirtualDesktops
+from node.access.visiting.endings import STOPPING
+from node.access.visiting.valid_settings import SettingsKeeper
 from node.access.visits import Visits
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -91,7 +94,9 @@ class AccessListener:
     ) -> None:
         self._home = home
         self.keys = keys
-        self._guard = SignInGuard(home, reports, now)
+        self._guard = SignInGuard(home, reports, now, visits.reserve)
+        self._settings = SettingsKeeper(home)
+        self._preparing = trio.Lock()
         self._now = now
         self._has_visit = trio.Event()
         self.reports = reports
@@ -126,6 +131,16 @@ class AccessListener:
         if record is not None:
             note_expiries(self._home, record, now)
         return record
+
+    async def prepare_rescue(self, record: AccessRecord | None, *, is_published: bool = True) -> None:
+        """Keep the space and the settings with which the owner gets back in. `record` is the result of `apply`."""
+        async with self._preparing:
+            if not self.problem:
+                is_wanted = record is not None and any(device.is_owner for device in record.devices)
+                maintain = partial(self.visits.reserve.maintain, is_wanted=is_wanted, is_published=is_published)
+                await trio.to_thread.run_sync(maintain)
+            if await trio.to_thread.run_sync(self._settings.check):
+                self.reports.on_alert()
 
     async def sign_in(self, attempt: SignIn) -> bytes:
         """Start the visit of a device that proves its second factor, and return its ticket."""
@@ -163,16 +178,18 @@ async def open_listener(
             port = listening.socket.getsockname()[1]
             visits = Visits(home, sessions, desktops, reports, keys.current, port)
             listener = AccessListener(home, keys, reports, desktops, visits, port, now)
+            await listener.prepare_rescue(listener.apply(), is_published=False)
             gateway = AccessGateway(listener.sign_in, visits, log)
             await outer.start(gateway.server.run, listening, gateway.serve)
             yield listener
-            visits.close("the machine is shutting down or restarting: sign in again later")
+            visits.close(STOPPING)
         outer.cancel_scope.cancel()
 
 
 async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidden: str = "") -> None:
     """Wait for devices and run upkeep until a signal. `hidden` is the passphrase's file. Raises CommandError."""
     home.check()
+    home = home.with_last_valid_settings()
     if not home.access_local.exists():
         with editing(home):
             pass
@@ -194,13 +211,19 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
 
 async def _follow(listener: AccessListener, publication: Publication) -> None:
     while True:
-        publication.follow(listener.apply())
+        await _apply(listener, publication)
         await listener.wait_for_check()
+
+
+async def _apply(listener: AccessListener, publication: Publication) -> None:
+    record = listener.apply()
+    publication.follow(record)
+    await listener.prepare_rescue(record, is_published=publication.is_published)
 
 
 def _control(home: Home, listener: AccessListener, publication: Publication, log: EventLog) -> ControlServer:
     async def apply(_request: Request[NoFields]) -> ListenerState:
-        publication.follow(listener.apply())
+        await _apply(listener, publication)
         is_locked = await listener.keys.is_locked()
         return {
             "locked": is_locked,

@@ -39,11 +39,13 @@ class AccessReports:
         alert = Alert("DeviceRefused", f"“{device.name}” has signed in, but was told: {reason}")
         await self._report(device, "device sign in", REFUSED, alert, reason=reason)
 
-    async def started(self, device: AccessDevice, session: str, *, is_virtual: bool) -> None:
-        """Report a visit that is being recorded."""
+    async def started(self, device: AccessDevice, session: str, *, is_virtual: bool, rescue: str = "") -> None:
+        """Report a visit that is being recorded. `rescue` is why it is a rescue visit."""
         desktop = "its virtual desktop" if is_virtual else "the logged-in desktop"
         message = f"“{device.name}” has signed in to {desktop}. The visit is recorded as session {session[:12]}."
         alert = Alert("DeviceVisit", message, Severity.INFO)
+        if rescue:
+            alert = Alert("RescueVisit", f"{message} It is a rescue visit, because {rescue}.")
         await self._report(device, "device visit", SUCCEEDED, alert, session=session)
 
     async def failed(self, device: AccessDevice, reason: str) -> None:

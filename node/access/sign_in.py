@@ -15,6 +15,7 @@ from consensus.backoff import doubled
 from consensus.ids import Millis, NodeId
 from node.access.devices import REFUSALS, AccessDevice, AccessRecord, Factor, device_state, editing
 from node.access.reports import AccessReports
+from node.access.visiting.reserve import RescueReserve
 from node.console import span
 from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
@@ -39,7 +40,10 @@ def delay_s(failures: int) -> int:
 class SignInGuard:
     """Authenticates the devices of one data directory."""
 
-    def __init__(self, home: Home, reports: AccessReports, now: Callable[[], Millis]) -> None:
+    def __init__(
+        self, home: Home, reports: AccessReports, now: Callable[[], Millis], reserve: RescueReserve | None = None
+    ) -> None:
+        self._reserve = reserve or RescueReserve(home)
         self._home = home
         self._reports = reports
         self._now = now
@@ -104,7 +108,8 @@ class SignInGuard:
                     return None
                 if refusal := REFUSALS.get(device_state(self._home, current, now)) or _policy_refusal(current, now):
                     raise CheckFailedError(refusal)
-                editor.put(used := replace(current, last_used=now, last_step=step))
+                with self._reserve.space_for(current):
+                    editor.put(used := replace(current, last_used=now, last_step=step))
         except UnavailableError as error:
             raise CheckFailedError(f"the visit cannot be recorded, so nobody may come in: {error}") from error
         return used

@@ -1,7 +1,8 @@
 """The process of one visit: it shares a desktop with one device, as an ordinary recorded session.
 
 It sends `{"session": …}` once the session's opening is stored and the device may come in, and ends the session when it
-receives `{"stop": REASON}`. It sends the first message again once the session is sealed.
+receives `{"stop": REASON}`. It sends `{"ended": REASON}` when the guest can no longer return, and the first message
+again once the session is sealed.
 """
 
 import getpass
@@ -9,6 +10,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator
 from math import inf
+from textwrap import shorten
 
 from node.runtime.startup import permanent_imports
 
@@ -21,12 +23,16 @@ with permanent_imports():
     from node.access.devices import AccessDevice, Factor
     from node.access.login_desktop import SESSION_VARIABLES
     from node.access.sandbox import prepare_transfers
+    from node.access.visiting.endings import DECLINED, INTERRUPTED, RESCUE_OVER
+    from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
+    from node.access.visiting.valid_settings import settings_warning
     from node.alerts import Alert, queue_alert
     from node.console import format_time
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.log import EventLog
     from node.net.nursery import bare_nursery
+    from node.sessions.local import LocalSessions
     from node.sessions.recording.recorder import Recorder
     from node.sharing.host.command_log import log_host_command
     from node.sharing.host.desktop import POLICY_S, SharedDesktop
@@ -43,11 +49,12 @@ _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NO
 
 
 class _VisitObserver(ShareObserver):
-    def __init__(self, home: Home, channel: ParentChannel, notice: str) -> None:
+    def __init__(self, home: Home, channel: ParentChannel, notices: list[str], rescue: str) -> None:
         self._home = home
         self._actor = f"user:{getpass.getuser()}"
         self._channel = channel
-        self._notice = notice
+        self._notices = notices
+        self._rescue = rescue
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
         self.stop = trio.Event()
@@ -69,35 +76,61 @@ class _VisitObserver(ShareObserver):
     async def attend(self, commands: HostCommandHandler, recorder: Recorder, web_address: str) -> None:  # noqa: ARG002
         self._commands = commands
         await self._opened.wait()
-        if self._notice:
-            commands.desktop.say(self._notice)
-        await self._channel.send(session=commands.desktop.opening.session.hex())
         desktop = commands.desktop
-        while not (why := _final_refusal(desktop)):
-            with trio.move_on_after(POLICY_S if desktop.policy.hours or desktop.policy.visit_s else inf):
-                await desktop.wait_changed()
-        await desktop.close(why)
-        self.stop.set()
+        for notice in self._notices:
+            desktop.say(notice)
+        await self._channel.send(session=desktop.opening.session.hex(), rescue=self._rescue)
+        why = ""
+        with trio.move_on_after(RESCUE_S if self._rescue else inf):
+            while not (why := _final_refusal(desktop)):
+                with trio.move_on_after(POLICY_S if desktop.policy.hours or desktop.policy.visit_s else inf):
+                    await desktop.wait_changed()
+        why = why or RESCUE_OVER
+        await self._channel.send(ended=why)
+        await self._end(why)
 
     def on_link_declined(self, guest: NodeId) -> None:  # noqa: ARG002
-        self.stop.set()
+        if self._commands is not None:
+            self._commands.desktop.guest_list.close(DECLINED)
+            self._commands.desktop.send_status()
 
     async def follow_orders(self) -> None:
         """End the visit when the listener says so or has gone."""
         order = await self._channel.receive() or {}
-        if self._commands is not None and "stop" in order:
-            await self._commands.desktop.close(order["stop"])
-        self.stop.set()
+        await self._end(order.get("stop", INTERRUPTED))
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:
         """Seal the session when the listener is killed."""
         await anext(signals)
+        await self._end(INTERRUPTED)
+
+    async def _end(self, why: str) -> None:
+        if self._commands is not None:
+            await self._commands.desktop.close(why)
         self.stop.set()
 
 
 def _final_refusal(desktop: SharedDesktop) -> str:
     """Return why the session's only guest cannot return to it, so that recording on would serve nobody."""
     return next((guest.ending or desktop.grants.policy_refusal(guest.node) for guest in desktop.guest_list), "")
+
+
+def _quota_shortage(home: Home, device: AccessDevice) -> str:
+    """Return why the visit of an owner's device has to exceed the quota; empty if it does not."""
+    if not device.is_owner:
+        return ""
+    room, limit = LocalSessions.of(home).open_chunks_with_quota().available_space()
+    return "store.quota_gb is used up" if limit == "quota" and room < SHORTAGE_BYTES else ""
+
+
+def _notices(home: Home, device: AccessDevice, order: Fields, rescue: str) -> list[str]:
+    """Return the messages with which the chat opens."""
+    notices = [order["notice"]]
+    if rescue:
+        notices.append(f"This rescue visit lasts at most {RESCUE_S // 60} minutes, because {rescue}. Free some space.")
+    if device.is_owner and (warning := settings_warning(home)):
+        notices.append(shorten(f"Correct config.toml: {warning}", 400))
+    return [notice for notice in notices if notice]
 
 
 def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
@@ -109,9 +142,11 @@ def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
 
 
 async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
+    home = home.with_last_valid_settings()
     secrets = receive_keys(home, order["keys"])
     device = unpack(AccessDevice, bytes.fromhex(order["device"]))
     set_variables({name: order.get(name) for name in SESSION_VARIABLES})
+    rescue = order.get("rescue") or _quota_shortage(home, device)
     is_virtual = "since" in order
     rights = known_rights(device.rights)
     request = ShareRequest(
@@ -129,11 +164,12 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         trio.SocketListener(trio.socket.from_stdlib_socket(listening)),
         bytes.fromhex(order["secret"]),
         NodeId(bytes.fromhex(device.credential)) if device.factor is Factor.NODE_KEY else None,
-        _notes(device, order),
+        _notes(device, order) + ((f"this is a rescue visit, because {rescue}",) if rescue else ()),
         is_virtual,
         int(order["gateway"]),
+        is_rescue=bool(rescue),
     )
-    observer = _VisitObserver(home, channel, order["notice"])
+    observer = _VisitObserver(home, channel, _notices(home, device, order, rescue), rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with visit.listener, bare_nursery() as nursery:
             nursery.start_soon(observer.follow_orders)

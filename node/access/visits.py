@@ -2,6 +2,7 @@
 
 import secrets
 import socket
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from math import inf
@@ -15,6 +16,7 @@ from node.access.devices import AccessDevice, DesktopChoice
 from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.reports import AccessReports
 from node.access.virtual_desktops import VirtualDesktops
+from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
 from node.exits import CheckFailedError, CommandError, UnavailableError, error_from_json
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
@@ -29,6 +31,7 @@ START_S: Final = 45.0
 GOODBYE_S: Final = 10.0
 """How long the connections of an ended visit stay open, for the reason and the guest's last receipt."""
 SEALING_S: Final = 120.0
+_REPLACED_KEPT: Final = 100
 _UNSEALED: Final = "so its session will be closed with what it had stored"
 _NO_START: Final = (
     "the desktop did not start in time. GNOME and KDE Plasma may be waiting for consent at the machine: "
@@ -47,6 +50,8 @@ class DeviceSession:
         self.secret = secrets.token_bytes(SECRET_BYTES)
         self.port = 0
         self.session = ""
+        self.rescue = ""
+        """Why this is a rescue visit; empty for any other."""
         self.has_started = trio.Event()
         """Set once the session is being recorded, or the visit has ended."""
         self.ending = ""
@@ -122,6 +127,8 @@ class Visits:
         self._keys = keys
         self._latest = dict[str, DeviceSession]()
         """Each device's latest visit. One that has ended stays, so that a guest who reconnects learns why."""
+        self._replaced = deque[DeviceSession](maxlen=_REPLACED_KEPT)
+        self.reserve = RescueReserve(home)
         self._unsealed = set[DeviceSession]()
         self._closing = ""
         self.on_drop: Callable[[], None] = lambda: None
@@ -151,7 +158,7 @@ class Visits:
 
     def find(self, token: str) -> DeviceSession | None:
         """Return the visit with a token."""
-        return next((visit for visit in self._latest.values() if visit.token == token), None)
+        return next((visit for visit in (*self._latest.values(), *self._replaced) if visit.token == token), None)
 
     def start(self, device: AccessDevice, address: str) -> DeviceSession:
         """Start a visit in place of the device's earlier one. The guest connects while it starts."""
@@ -159,6 +166,7 @@ class Visits:
             raise CheckFailedError(self._closing)
         if earlier := self._latest.get(device.id):
             earlier.end("this device has signed in again")
+            self._replaced.append(earlier)
         visit = self._latest[device.id] = DeviceSession(device, address, self.on_drop)
         self._unsealed.add(visit)
         self._nursery.start_soon(self._run, visit)
@@ -166,17 +174,28 @@ class Visits:
 
     async def _run(self, visit: DeviceSession) -> None:
         try:
-            async with bare_nursery() as nursery:
-                nursery.start_soon(visit.end_when_absent)
-                await self._choose_desktop(visit)
-                nursery.cancel_scope.cancel()
+            with self.reserve.space_for(visit.device) as is_rescue:
+                if is_rescue:
+                    self._start_rescue(visit)
+                async with bare_nursery() as nursery:
+                    nursery.start_soon(visit.end_when_absent)
+                    await self._choose_desktop(visit)
+                    nursery.cancel_scope.cancel()
         except (CommandError, OSError) as error:
-            if not visit.ending or visit.session:
-                await self._reports.failed(visit.device, str(error))
+            is_reported = not visit.ending or visit.session
             visit.end(str(error) if visit.session else f"the visit cannot be recorded, so nobody may come in: {error}")
+            if is_reported:
+                await self._reports.failed(visit.device, str(error))
         visit.end("the session has ended at the machine: sign in again")
         self._unsealed.remove(visit)
         self.on_sealed()
+
+    def _start_rescue(self, visit: DeviceSession) -> None:
+        """End the visits that would otherwise record into the released space."""
+        visit.rescue = "the disk is full"
+        for other in self.running:
+            if not other.device.is_owner:
+                other.end(OWNER_ONLY)
 
     async def _choose_desktop(self, visit: DeviceSession) -> None:
         choice, notice = visit.device.desktop.choice, ""
@@ -219,8 +238,10 @@ class Visits:
                         listener=str(fd),
                         gateway=str(self._port),
                         notice=notice[:400],
+                        rescue=visit.rescue,
                     )
-                    visit.session = _checked(await channel.receive() or {"error": "the recorder has crashed"})
+                    opened = await _receive(channel, "the recorder has crashed")
+                    visit.session, visit.rescue = opened["session"], opened.get("rescue", "")
                 if starting.cancelled_caught:
                     raise UnavailableError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)
@@ -240,15 +261,18 @@ class Visits:
         async with bare_nursery() as nursery:
             nursery.start_soon(stop_when_ended)
             visit.has_started.set()
-            await self._reports.started(visit.device, visit.session, is_virtual=is_virtual)
-            _checked(await channel.receive() or {"error": f"the recorder has crashed, {_UNSEALED}"})
+            await self._reports.started(visit.device, visit.session, is_virtual=is_virtual, rescue=visit.rescue)
+            while "session" not in (message := await _receive(channel, f"the recorder has crashed, {_UNSEALED}")):
+                if "ended" in message:
+                    visit.end(message["ended"])
             nursery.cancel_scope.cancel()
             return
         raise UnavailableError(f"the recorder has stopped responding, {_UNSEALED}")
 
 
-def _checked(message: Fields) -> str:
-    """Return the session that a visit's process has reported. Raises UnavailableError if it reports an error."""
+async def _receive(channel: ParentChannel, if_gone: str) -> Fields:
+    """Return the next message of a visit's process. Raises UnavailableError if it reports an error or has gone."""
+    message = await channel.receive() or {"error": if_gone}
     if "error" in message:
         raise error_from_json(message, UnavailableError)
-    return message["session"]
+    return message

@@ -60,7 +60,8 @@ def _change_store(context: JobContext, *, closes_sessions: bool) -> UpkeepOutcom
     from node.sessions.recording.failures import explained_failures
     from node.store import StoreBusyError
 
-    home, log = context.home, EventLog()
+    home = context.home.with_last_valid_settings() if closes_sessions else context.home
+    log = EventLog()
 
     def report(done: recovery.Cleanup) -> None:
         for session in done.closed:

@@ -8,13 +8,13 @@ import re
 from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
 from node.console import shell_word
-from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.files.failures import FAILURES_DIRECTORY
 from node.files.state_file import OnDamage, StateFile
 from node.home import mounts, ownership
@@ -52,6 +52,7 @@ class Home:
     """The data directory of one node, which may not exist yet."""
 
     path: Path
+    uses_last_valid_settings: bool = field(default=False, kw_only=True, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         """Accept the string that a program may pass."""
@@ -132,6 +133,10 @@ class Home:
     """Exists while unattended access is turned on."""
     access_confirmed = _HomePath("access.local/confirmed")
     """Directory with an empty file for each device that the owner has added or confirmed on this installation."""
+    access_reserve = _HomePath("access.local/reserve")
+    """The space that is reserved for a rescue visit (node/access/visiting/reserve)."""
+    access_settings = _HomePath("access.local/config.toml")
+    """A copy of the last valid settings file (node/access/visiting/valid_settings)."""
     access_tor = _HomePath("access.local/tor")
     """The data directory of the tor that publishes the address for unattended access."""
     access_desktops = _HomePath("access.local/desktops")
@@ -315,9 +320,7 @@ class Home:
 
     def is_unset(self, name: str) -> bool:
         """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
-        self.config()
-        file = self.settings
-        table = value_parsers.settings(value_parsers.decode_text(file.read_bytes())) if file.exists() else {}
+        table = value_parsers.settings(self._read_settings()[0])
         return all(name not in section for section in table.values())
 
     def write_settings(self, chosen: Mapping[str, int | str]) -> None:
@@ -363,18 +366,36 @@ class Home:
 
     def config(self) -> Config:
         """Return the settings in config.toml. Raise one UsageError that lists every error in the file."""
-        file = self.settings
+        return self._read_settings()[1]
+
+    def with_last_valid_settings(self) -> "Home":
+        """Return this directory as unattended access sees it: `access_settings` stands in for invalid settings."""
+        return replace(self, uses_last_valid_settings=True)
+
+    def _read_settings(self) -> tuple[str, Config]:
         try:
-            text = value_parsers.decode_text(file.read_bytes())
-            return validate(file, text, value_parsers.settings(text))
-        except FileNotFoundError:
-            return Config()
-        except OSError as error:
-            raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
-        except (ArgumentTypeError, ValueError) as error:
-            aside = f"mv {shell_word(file)} {shell_word(self.rejected_settings)}"
-            remedy = f"correct it, or return to the defaults with `{aside}`"
-            raise UsageError(f"{file} is not a valid settings file: {error}; {remedy}") from error
+            return read_settings(self.settings)
+        except CommandError:
+            if self.uses_last_valid_settings and os.path.exists(self.access_settings):
+                with suppress(CommandError):  # the error in config.toml is the one to correct
+                    text, config = read_settings(self.access_settings)
+                    return text, replace(config, retention="")  # the failed edit may have been to keep sessions longer
+            raise
+
+
+def read_settings(file: Path) -> tuple[str, Config]:
+    """Return the text and the settings of a file, which may be absent. Raise UsageError or UnavailableError."""
+    try:
+        text = value_parsers.decode_text(file.read_bytes())
+        return text, validate(file, text, value_parsers.settings(text))
+    except FileNotFoundError:
+        return "", Config()
+    except OSError as error:
+        raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
+    except (ArgumentTypeError, ValueError) as error:
+        aside = f"mv {shell_word(file)} {shell_word(Home(file.parent).rejected_settings)}"
+        remedy = f"correct it, or return to the defaults with `{aside}`"
+        raise UsageError(f"{file} is not a valid settings file: {error}; {remedy}") from error
 
 
 def home(option: str | None) -> Home:

@@ -67,6 +67,8 @@ class Hosting:
     audit_files: bool = False
     trace: "DesktopTrace | None" = None
     """The source of programs and files on a fresh desktop."""
+    ignores_quota: bool = False
+    """Whether this is a rescue visit, without which the absent owner could not raise the quota."""
 
 
 async def record(
@@ -195,7 +197,8 @@ class _Recording:
         bounds = Bounds(*self.request.chunk_bytes) if self.request.chunk_bytes else Bounds()
         params = new_session_terms(self.secrets, source, network_in(self.home.network), recorder.now(), bounds)
         opening = params.opening
-        chunks = LocalSessions.of(self.home).open_chunks_with_quota()
+        local = LocalSessions.of(self.home)
+        chunks = local.open_chunks() if self.hosting and self.hosting.ignores_quota else local.open_chunks_with_quota()
         if shortage := check_space(chunks, source.total):
             self.observer.on_low_space(shortage)
         folder = self.home.journals.ensure(opening.session)

@@ -262,6 +262,6 @@ class GuestList:
 
     def close(self, why: str) -> None:
         """End every visit and every invitation, because the session is over."""
-        self._closing = why
+        self._closing = self._closing or why
         for guest in self:
             guest.ending = guest.ending or why

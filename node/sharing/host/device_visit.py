@@ -23,3 +23,4 @@ class DeviceVisit:
     """Whether the display is the device's own, which follows its window's size and has no owner to show anything to."""
     gateway_port: int
     """The loopback port of that process, to which temporary addresses lead."""
+    is_rescue: bool = False

@@ -80,7 +80,13 @@ async def share(
 
             # Tor Browser has no WebCodecs, and its WebAssembly decoder takes only the baseline profile.
             hosting = Hosting(
-                host, tor, request.policy, baseline=request.link, audit_files=request.audit_files, trace=display.trace
+                host,
+                tor,
+                request.policy,
+                baseline=request.link,
+                audit_files=request.audit_files,
+                trace=display.trace,
+                ignores_quota=device is not None and device.is_rescue,
             )
             recording = _recording_of(request, display.name)
             result = await record(home, secrets, recording, observer=observer, stop=stop, hosting=hosting)
