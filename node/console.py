@@ -117,7 +117,7 @@ class Console:
         A script that was started there inherits the terminal, but only an interactive shell gives each command a
         process group of its own.
         """
-        return self.is_live and sys.stdin.isatty() and (not hasattr(os, "getpgrp") or os.getpgrp() == os.getpid())
+        return self.is_live and sys.stdin.isatty() and (not hasattr(os, "getpgrp") or _leads_process_group())
 
     def redraw(self, lines: Sequence[str], over: int) -> int:
         """Overwrite the last `over` lines with these, and return the number of lines drawn."""
@@ -145,6 +145,16 @@ class Console:
             return True
         self.say(f"{undone[0].upper()}{undone[1:]}.")
         return False
+
+    def choose(self, question: str, answers: Sequence[str]) -> str:
+        """Ask until the start of exactly one answer is typed, and return it. Raise UsageError without input."""
+        while True:
+            self.say(f"{question} [{'/'.join(answers)}]")
+            if not (typed := sys.stdin.readline()):
+                raise UsageError("the question was not answered, so nothing was changed")
+            matching = [answer for answer in answers if answer.startswith(typed.strip().lower())]
+            if len(matching) == 1:
+                return matching[0]
 
     def ask_reason(self, question: str) -> str:
         """Ask a person at a terminal for a reason. Scripts are not asked, and the answer may be empty."""
@@ -181,6 +191,20 @@ class Console:
         drawn, self._drawn = self._drawn, None
         if drawn is not None:
             drawn.end()
+
+
+def _leads_process_group() -> bool:
+    """Return whether this command leads its group. Under sudo, which may create a group itself, sudo must lead one."""
+    command, parent, group = os.getpid(), os.getppid(), os.getpgrp()
+    with suppress(OSError):  # there is no /proc, or it hides the parent
+        while True:
+            with open(f"/proc/{parent}/stat", "rb") as file:
+                name, _, figures = file.read().rpartition(b")")
+            if not name.endswith(b"(sudo"):
+                break
+            command = parent
+            parent, group = map(int, figures.split()[1:3])
+    return group == command
 
 
 def is_in_background() -> bool:

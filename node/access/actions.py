@@ -5,7 +5,8 @@ import secrets
 import shlex
 from base64 import b32encode
 from dataclasses import dataclass, field, replace
-from typing import Final
+from math import ceil
+from typing import Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
 from node import value_parsers
@@ -37,7 +38,6 @@ from pipeline.proofs.rights import CONTROL, Right, known_rights
 
 DEVICES_MAX: Final = 100
 PASSWORD_CHARACTERS_MAX: Final = 256
-_TRANSFERS: Final = frozenset({Right.UPLOAD, Right.DOWNLOAD})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,9 +53,24 @@ class DeviceRequest:
     policy: Policy | None = None
     lasts: float | None = None
     """The seconds until it expires. The default is never."""
+    is_owner: bool = False
+    needs_admission: bool = False
+    idle: float | None = None
+    """The seconds without input after which a visit ends. The default is never."""
+
+    @property
+    def idle_s(self) -> int | None:
+        """The idle limit as it is stored."""
+        return None if self.idle is None else ceil(self.idle)
 
     def check(self, recorder: int) -> None:
         """Raise CommandError unless the device can work here. `recorder` is the user ID of the data directory."""
+        self.check_terms()
+        self.check_desktop(recorder)
+
+    def check_terms(self) -> None:
+        """Raise UsageError for a mistake in the name, the second factor, the rights or the time limits."""
+        check_field("idle", self.idle, float, value_parsers.duration)
         check_field("name", self.name, str, value_parsers.display_name)
         check_field("lasts", self.lasts, float, value_parsers.duration)
         if self.lasts is not None and self.lasts < 60:
@@ -68,7 +83,6 @@ class DeviceRequest:
             if len(self.password) > PASSWORD_CHARACTERS_MAX:
                 raise UsageError(f"the password is too long: use at most {PASSWORD_CHARACTERS_MAX} characters")
         self._check_rights()
-        self._check_desktop(recorder)
 
     def _check_rights(self) -> None:
         if self.policy and (beyond := sorted(self.rights - {*known_rights(self.policy.rights)})):
@@ -77,19 +91,29 @@ class DeviceRequest:
             raise UsageError("the policy admits only the nodes that it lists: name one of them as the device's key")
         if Right.SOUND in self.rights and self.desktop.choice is DesktopChoice.VIRTUAL:
             raise UsageError("a virtual desktop has no sound: leave that right out")
-        if self.desktop.account and self.rights & _TRANSFERS:
-            raise UsageError("files cannot be transferred to another account's desktop: leave upload and download out")
 
-    def _check_desktop(self, recorder: int) -> None:
+    def check_desktop(self, recorder: int) -> None:
+        """Raise CommandError unless the desktop can work here."""
         desktop = self.desktop
         if desktop.choice is DesktopChoice.LOGIN and desktop != DeviceDesktop(DesktopChoice.LOGIN):
-            raise UsageError("an account, a session and the sandbox concern a virtual desktop: leave them out")
+            raise UsageError("an account, a command and the sandbox concern a virtual desktop: leave them out")
+        if desktop.application and (desktop.session or desktop.choice is not DesktopChoice.VIRTUAL):
+            raise UsageError("one application has a virtual desktop to itself: remove it, or the other desktop")
+        if desktop.layout and not desktop.application:
+            raise UsageError(
+                "only a desktop with one application has a fixed layout: name one, or leave the layout out"
+            )
+        if desktop.storage_bytes is not None:
+            if not desktop.is_sandboxed:
+                raise UsageError("only a sandbox has a storage limit: leave the limit out")
+            if not 10**6 <= desktop.storage_bytes <= 10**15:
+                raise UsageError("the storage limit must be between 1 MB and 1000 TB: write it as in 500MB or 20GB")
         if desktop.account:
             check_desktop_account(desktop.account, recorder)
             if desktop.is_sandboxed:
                 raise UsageError("another account's desktop has no sandbox: turn the sandbox off for it")
         try:
-            shlex.split(desktop.session)
+            shlex.split(desktop.application or desktop.session)
         except ValueError as error:
             raise UsageError(f"the desktop's command is malformed ({error}): check its quotation marks") from error
         check_programs(desktop)
@@ -104,6 +128,32 @@ class AddedDevice:
     password: str = field(default="", repr=False)
     """The password, if it was generated."""
     totp_secret: str = field(default="", repr=False)
+
+
+class NewCredential(NamedTuple):
+    """A second factor as it is stored, and what was generated for its user."""
+
+    factor: Factor
+    credential: str
+    password: str = ""
+    totp_secret: str = ""
+
+
+def new_credential(request: DeviceRequest) -> NewCredential:
+    """Create the second factor that a request asks for."""
+    if request.node is not None:
+        return NewCredential(Factor.NODE_KEY, request.node.hex())
+    if request.totp:
+        secret = new_totp_secret()
+        return NewCredential(Factor.TOTP, secret, totp_secret=secret)
+    generated = "" if request.password is not None else _new_password()
+    hashed = hash_passphrase(value_parsers.line(request.password or generated).encode())
+    return NewCredential(Factor.PASSWORD, hashed, generated)
+
+
+def expiry_after(now: Millis, lasts: float | None) -> Millis | None:
+    """Return the expiry of a device that lasts this many seconds."""
+    return None if lasts is None else Millis(now + round(1000 * lasts))
 
 
 def turn_on(home: Home) -> AccessRecord:
@@ -128,14 +178,7 @@ def add_device(home: Home, request: DeviceRequest) -> AddedDevice:
     """Add a device. Raises CommandError."""
     home.check()
     request.check(home.path.stat().st_uid)
-    password = totp_secret = ""
-    if request.node is not None:
-        factor, credential = Factor.NODE_KEY, request.node.hex()
-    elif request.totp:
-        factor, credential = Factor.TOTP, (totp_secret := new_totp_secret())
-    else:
-        password = "" if request.password is not None else _new_password()
-        factor, credential = Factor.PASSWORD, hash_passphrase(value_parsers.line(request.password or password).encode())
+    factor, credential, password, totp_secret = new_credential(request)
     now = wall_ms()
     device = AccessDevice(
         secrets.token_hex(8),
@@ -147,7 +190,10 @@ def add_device(home: Home, request: DeviceRequest) -> AddedDevice:
         request.desktop,
         request.policy,
         now,
-        None if request.lasts is None else Millis(now + round(1000 * request.lasts)),
+        expiry_after(now, request.lasts),
+        is_owner=request.is_owner,
+        needs_admission=request.needs_admission,
+        idle_s=request.idle_s,
     )
     with editing(home) as editor:
         _check_unused(editor, device)
@@ -196,7 +242,9 @@ def confirm_device(home: Home, name: str) -> AccessDevice:
     with editing(home) as editor:
         device = editor.record.find(name)
         if device_state(home, device, wall_ms()) is DeviceState.EXPIRED:
-            raise CheckFailedError(f"“{device.name}” has expired: revoke it, and add it again")
+            raise CheckFailedError(
+                f"“{device.name}” has expired: renew it with `lucid-node access change NAME --lasts TIME`"
+            )
         set_mark(home.access_confirmed / device.id, is_set=True)
     return device
 

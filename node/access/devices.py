@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
@@ -198,6 +199,20 @@ def device_state(home: Home, device: AccessDevice, now: Millis) -> DeviceState:
     return DeviceState.ACTIVE
 
 
+def change_refusal(signed_in: AccessDevice, current: AccessDevice) -> str:
+    """Return why a visit cannot go on after its device was changed, or nothing if it has lost no permission."""
+    if current.credential != signed_in.credential:
+        return "the machine's owner has replaced this device's password or key: sign in with the new one"
+    is_restricted = (
+        not {*signed_in.rights} <= {*current.rights}
+        or (signed_in.is_owner and not current.is_owner)
+        or (current.needs_admission and not signed_in.needs_admission)
+        or (current.idle_s or inf) < (signed_in.idle_s or inf)
+        or current.desktop.application != signed_in.desktop.application
+    )
+    return "the machine's owner has changed what this device may do: sign in again" if is_restricted else ""
+
+
 def note_expiries(home: Home, record: AccessRecord, now: Millis) -> None:
     """Store which devices have expired. A failure changes nothing while the clock is right."""
     for device in record.devices:
@@ -209,7 +224,7 @@ def note_expiries(home: Home, record: AccessRecord, now: Millis) -> None:
 
 REFUSALS: Final = {
     DeviceState.SUSPENDED: "this device is suspended: ask the owner to run `lucid-node access confirm NAME`",
-    DeviceState.EXPIRED: "this device's access has expired: ask the machine's owner for a new link",
+    DeviceState.EXPIRED: "this device's access has expired: ask the machine's owner to renew it",
     DeviceState.CLOCK_WRONG: "the machine's clock is behind, so it cannot check this device's expiry: tell its owner",
 }
 """What a device that has proven its second factor is told."""

@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from node import value_parsers
-from node.access.actions import change_address, confirm_device, rename_device, revoke_device
+from node.access.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
 from node.access.overview import (
     AccessDeviceRow,
@@ -23,12 +23,14 @@ from node.access.sandbox import desktop_files
 from node.appliance.service import BOOTED
 from node.commands.confirming import add_yes
 from node.commands.options import SESSION_HELP, CommandParser, logged
+from node.commands.qr import render_qr
 from node.console import Console, format_time, shell_word, span
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
 from node.sharing.running_share import RunningShare
 from node.tor.reachability import AddressState
+from node.wallet.sign_in_factors import otpauth
 from pipeline.clock import wall_ms
 
 _FACTORS: Final = {"password": "password", "totp": "TOTP code", "node_key": "node key"}
@@ -106,6 +108,20 @@ def link_fields(device: AccessDevice, link: DeviceLink) -> dict[str, object]:
     """Return a device's link for `--json`."""
     key = client_key_text(link.client_key) or None
     return {"name": device.name, "link": link.text(), "client_key": key, "expires": device.expires}
+
+
+def print_secrets(console: Console, added: AddedDevice) -> dict[str, object]:
+    """Print a generated password or TOTP secret, and return it for `--json`."""
+    fields = dict[str, object]()
+    if added.password:
+        console.say(f"Password, shown only now: {added.password}", "Store or send it apart from the link.")
+        fields["password"] = added.password
+    if added.totp_secret:
+        uri = otpauth(added.device.name, added.totp_secret)
+        console.draw(lambda columns: render_qr(uri, columns))
+        console.say(f"Secret for your authenticator app, shown only now: {added.totp_secret}")
+        fields |= {"totp_secret": added.totp_secret, "otpauth": uri}
+    return fields
 
 
 def run_link(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -7,27 +7,22 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import NodeId
 from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
 from node.access.calls import apply_changes
-from node.access.devices import DesktopChoice, DeviceDesktop, load_record
+from node.access.devices import load_record
 from node.access.overview import access_overview, separation_warning
 from node.appliance import access_units, service
-from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link
-from node.commands.desktop.policy import load_policy
+from node.commands.access.device_options import add_device_options, read_device_request
+from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets
 from node.commands.getting_started.init import BACK_UP_KEYS
-from node.commands.options import CommandParser, SingleValue, logged
-from node.commands.qr import render_qr
+from node.commands.options import CommandParser, logged
 from node.console import Console, format_time
 from node.exits import DONE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
-from node.sharing.connections.guest_rights import Level
 from node.wallet.new_home import create_home
-from node.wallet.passphrases import from_file, new_passphrase, passphrase_of, vault_bytes
-from node.wallet.sign_in_factors import otpauth
-from pipeline.proofs.rights import RIGHT_NAMES, Right
+from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 
 START_S: Final = 60.0
 POLL_S: Final = 0.25
@@ -36,13 +31,13 @@ _WITHOUT_SERVICE: Final = "or add --no-service and run `lucid-node access serve`
 
 def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Turn access on, install its service, and add a device if one is named."""
-    request = _device_request(args, home, console)
     if not args.no_service:
         _require_root("starting access at boot", _WITHOUT_SERVICE)
         if (other := service.served_home(access_units.ACCESS_UNIT)) not in {None, home.path.resolve()}:
             raise UsageError(f"the service already serves {other}: give that with --home, or run `access uninstall`")
-    elif request and request.desktop.account:
+    elif args.name and args.account:
         raise UsageError("another account's desktop is started by systemd: leave --no-service or --account out")
+    request = _device_request(args, home, console)
     phrase = _unlock_or_create(args, home, console)
     node = None if args.no_service else service.describe_service(home, None, closed=phrase is not None)
     with as_owner(_existing(home)):
@@ -152,27 +147,8 @@ def _is_ready(home: Home) -> bool:
 
 def _device_request(args: argparse.Namespace, home: Home, console: Console) -> DeviceRequest | None:
     """Return the checked request for the device that the command names, if any."""
-    if args.name is None:
-        if given := [name for name in _DEVICE_OPTIONS if getattr(args, name)]:
-            raise UsageError(f"--{given[0].replace('_', '-')} describes a device: add its name after `access on`")
-        return None
-    policy = load_policy(args.policy, console) if args.policy else None
-    rights = set(Level(args.level or Level.CONTROL).rights)
-    rights -= {right for right in rights if policy and right not in policy.rights}
-    rights -= {Right.UPLOAD, Right.DOWNLOAD} if args.account else set()
-    choice = DesktopChoice[(args.desktop or "virtual").upper()]
-    request = DeviceRequest(
-        name=args.name,
-        password=from_file(args.password_file).decode(errors="replace") if args.password_file else None,
-        totp=args.totp,
-        node=NodeId(bytes.fromhex(args.node)) if args.node else None,
-        rights=frozenset({*rights, *map(Right, args.allow or ())}),
-        desktop=DeviceDesktop(choice, args.start or "", args.account or "", not (args.no_sandbox or args.account)),
-        policy=policy,
-        lasts=args.lasts,
-    )
-    request.check(_existing(home).stat().st_uid)
-    if os.path.exists(home.version):
+    request = read_device_request(args, console, _existing(home).stat().st_uid)
+    if request and os.path.exists(home.version):
         load_record(home)  # report a damaged one before the passphrase is asked for
     return request
 
@@ -182,73 +158,10 @@ def _print_device(console: Console, added: AddedDevice) -> dict[str, object]:
     until = f" until {format_time(device.expires)}" if device.expires else ""
     console.say(f"Added “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.")
     print_link(console, device, added.link)
-    fields = link_fields(device, added.link)
-    if added.password:
-        console.say(f"Password, shown only now: {added.password}", "Store or send it apart from the link.")
-        fields["password"] = added.password
-    if added.totp_secret:
-        uri = otpauth(device.name, added.totp_secret)
-        console.draw(lambda columns: render_qr(uri, columns))
-        console.say(f"Secret for your authenticator app, shown only now: {added.totp_secret}")
-        fields |= {"totp_secret": added.totp_secret, "otpauth": uri}
+    fields = link_fields(device, added.link) | print_secrets(console, added)
     if warning := separation_warning(device):
         console.warn(warning)
     return fields
-
-
-_DEVICE_OPTIONS: Final = (
-    *("password_file", "totp", "node", "level", "allow", "policy"),
-    *("lasts", "desktop", "start", "account", "no_sandbox"),
-)
-
-
-def _add_device_options(parser: CommandParser) -> None:
-    parser.set_defaults(keeps_root=True)
-    factor = parser.add_mutually_exclusive_group()
-    factor.add_argument(
-        "--password-file",
-        metavar="FILE",
-        help="take the device's password from the first line of this file (default: generate one)",
-    )
-    factor.add_argument("--totp", action="store_true", help="ask for a code from an authenticator app instead")
-    factor.add_argument(
-        "--node", metavar="NODE", help="ask for the key of this node instead, whose ID `lucid-node keys show` prints"
-    )
-    parser.add_argument(
-        "--level",
-        choices=[level.value for level in Level],
-        help="watch, control (keyboard and mouse), or full (also the clipboard and files) (default: control)",
-    )
-    parser.add_argument("--allow", action="append", choices=RIGHT_NAMES, help="add one right; can be repeated")
-    parser.add_argument("--policy", metavar="FILE", help="apply this policy, as it is now, to every visit")
-    parser.add_argument(
-        "--lasts",
-        metavar="TIME",
-        type=value_parsers.duration,
-        help="let the device expire after this time, such as 30d",
-    )
-    parser.add_argument(
-        "--desktop",
-        choices=[choice.name.lower() for choice in DesktopChoice],
-        help="virtual: one of its own, which keeps its windows between visits; login: your logged-in desktop; "
-        "either: the logged-in one if possible (default: virtual)",
-    )
-    parser.add_argument(
-        "--start",
-        metavar="COMMAND",
-        action=SingleValue,
-        help="run this on the virtual desktop, such as startxfce4 (default: a window manager and a terminal)",
-    )
-    separation = parser.add_mutually_exclusive_group()
-    separation.add_argument(
-        "--account",
-        metavar="USER",
-        action=SingleValue,
-        help="run the virtual desktop as this other user, without a sandbox, so that ps and sudo work",
-    )
-    separation.add_argument(
-        "--no-sandbox", action="store_true", help="run the virtual desktop as you, with your files and your keys"
-    )
 
 
 def define_on(parser: CommandParser) -> None:
@@ -263,7 +176,7 @@ def define_on(parser: CommandParser) -> None:
     parser.add_argument(
         "--no-service", action="store_true", help="install no service, because you run `access serve` or it exists"
     )
-    _add_device_options(parser)
+    add_device_options(parser)
 
 
 def define_add(parser: CommandParser) -> None:
@@ -274,7 +187,7 @@ def define_add(parser: CommandParser) -> None:
         examples=["lucid-node access add tablet --totp", "lucid-node access add contractor --account bob --lasts 30d"],
     )
     parser.add_argument("name", metavar="NAME", type=value_parsers.display_name, help="the device's name")
-    _add_device_options(parser)
+    add_device_options(parser)
 
 
 def define_off(parser: CommandParser) -> None:

@@ -1,0 +1,1 @@
+"""What the owner chooses and changes about those who may return."""
