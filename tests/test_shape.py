@@ -98,6 +98,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/clipboards/x11_clipboard.py",
         "node/sharing/input/x11_input.py",
         "node/sharing/indicator/",
+        "node/sharing/application/notice.py",
         "node/sharing/input/events.py",
         "node/sharing/input/key_readers.py",
         "node/sharing/input/injector.py",

@@ -40,7 +40,9 @@ class Sentences:
             UNREADABLE: lambda _event: self._("A line of the audit trail cannot be read"),
             "focus": self._focus,
             "clipboard": self._clipboard,
-            "program": lambda event: self._("The program {name} was started", name=printable(event["name"])),
+            "program": self._program,
+            "application": self._program,
+            "application_end": self._program_ended,
             "file": self._file,
             "dropped": self._dropped,
             "start": lambda _event: self._("Recording started"),
@@ -135,6 +137,15 @@ class Sentences:
         if event["selection"] == "PRIMARY":
             return self._("{application} selected text", application=self._application(event))
         return self._("{application} changed the clipboard", application=self._application(event))
+
+    def _program(self, event: Event) -> str:
+        return self._("The program {name} was started", name=printable(event["name"]))
+
+    def _program_ended(self, event: Event) -> str:
+        name, status = printable(event["name"]), event["status"]
+        if status:
+            return self._("The program {name} failed with exit status {status}", name=name, status=printable(status))
+        return self._("The program {name} ended", name=name)
 
     def _file(self, event: Event) -> str:
         program, path = printable(event["name"] or "") or self._("An unknown application"), printable(event["path"])

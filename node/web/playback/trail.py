@@ -33,7 +33,7 @@ _KINDS: Final[dict[Topic, tuple[str, ...]]] = {
     ),
     "rights": ("ask", "allow", "deny"),
     "transfers": ("upload", "download", "refused", "paste", "copy"),
-    "applications": ("focus", "clipboard", "program", "file"),
+    "applications": ("focus", "clipboard", "program", "file", "application", "application_end"),
     "input": (INPUT, "input_lost"),
     "gaps": ("gap", "pause", "resume", "dropped", "breach", "clock", "rate", UNREADABLE),
     "receipts": ("seen", "received"),

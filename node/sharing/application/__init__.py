@@ -1,0 +1,1 @@
+"""A virtual desktop with one application and nothing else."""

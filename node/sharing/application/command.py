@@ -1,0 +1,88 @@
+"""The application's command: its check, its public name, and the session in which it runs.
+
+The arguments and variables may hold a password, so no message and no proof repeats them.
+"""
+
+import os
+import re
+import shlex
+import shutil
+from typing import Final
+
+from node.control.guest_processes import FRESH_DESKTOP
+from node.exits import UnavailableError, UsageError
+from pipeline.system_packages import missing_program
+
+_ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=")
+_QUOTED: Final = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|[<>]&""", re.DOTALL)
+"""The parts of a command in which no character separates commands."""
+_SEPARATOR: Final = re.compile(r"[|&;()`\n]")
+_OPENBOX: Final = """\
+<openbox_config xmlns="http://openbox.org/3.4/rc">
+  <desktops><number>1</number></desktops>
+  <keyboard/>
+  <mouse><context name="Client">
+    <mousebind button="Left" action="Press"><action name="Focus"/><action name="Raise"/></mousebind>
+  </context></mouse>
+  <applications>
+    <application class="*"><decor>no</decor><focus>yes</focus></application>
+    <application type="normal"><maximized>yes</maximized></application>
+  </applications>
+</openbox_config>"""
+"""Without a window manager, dialogs would get no focus, and the window would not follow the display's size."""
+_SESSION: Final = """
+trap 'ready=yes' USR1
+trap 'exit 143' TERM
+trap 'trap "" TERM; kill 0' EXIT
+settings=$(mktemp) && printf %s "$1" >"$settings" || exit
+(openbox --replace --sm-disable --config-file "$settings" --startup "sh -c 'kill -USR1 $$'"; kill 0) &
+[ "$ready" ] || wait
+rm "$settings"
+env --default-signal sh -c "$2" &
+wait $!
+"""
+"""Windows created while openbox is starting are never shown. The script ends its process group when the application,
+the display or its own parent ends, because without a sandbox nothing else would.
+"""
+
+
+def application_name(command: str) -> str:
+    """Return the name of the program that a shell command starts. Raises UsageError."""
+    return os.path.basename(_program(command))
+
+
+def check_application(command: str) -> None:
+    """Raise UsageError or UnavailableError unless a command can be a desktop's only application."""
+    program = _program(command)
+    if "/" in program and not os.path.isabs(program):
+        raise UsageError(f"the application {program} has a relative path: give its name or its full path")
+    if shutil.which(program) is None:
+        raise UnavailableError(f"the application {program} is not installed: install it, or choose another")
+    if problem := missing_program(("openbox", "openbox")):
+        raise UnavailableError(problem)
+
+
+def application_session(command: str, *, is_marked: bool) -> list[str]:
+    """Return the command that runs an application once on an empty display, and exits with its status.
+
+    Control sockets refuse the programs of a session that `is_marked`.
+    """
+    bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
+    shell = ["setsid", "--wait", "setpriv", "--pdeathsig", "TERM", "sh", "-c", _SESSION]
+    return [*bus, *shell, FRESH_DESKTOP if is_marked else "sh", _OPENBOX, command]
+
+
+def _program(command: str) -> str:
+    words = shlex.shlex(command, posix=True, punctuation_chars="<>")
+    words.whitespace_split, words.commenters = True, ""
+    try:
+        programs = [word for word in words if not _ASSIGNMENT.match(word)]
+    except ValueError:
+        raise UsageError("the application's command has an unfinished quotation: close it") from None
+    if not programs or "\0" in command:
+        raise UsageError("the application's command names no program: give one, such as mousepad")
+    if _SEPARATOR.search(_QUOTED.sub("", command)):
+        raise UsageError(
+            "the application must be one command, which the proof names: quote | & ; ( ) in arguments, or use a script"
+        )
+    return programs[0]

@@ -1,0 +1,86 @@
+"""Decides when the application runs: once when a guest comes in, and again only when a guest asks.
+
+Each start of an RDP, VNC or SSH client is a logon attempt, and repeated failures lock the account.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from node.net.nursery import bare_nursery
+from node.sharing.application.notice import POLL_S, clear_desktop, offer_restart, show_until_window
+from node.sharing.host.desktop import SharedDesktop
+from pipeline.sources.x11.display import NoDisplayError
+
+RETURN_S: Final = 120.0
+"""How long the application waits for a guest who has lost the connection."""
+
+
+@dataclass(frozen=True, slots=True)
+class SoleApplication:
+    """The only application of a desktop."""
+
+    name: str
+    display: str
+    run: Callable[[], Awaitable[int]]
+    """Runs it until it ends or is cancelled, and returns its exit status."""
+
+    @property
+    def note(self) -> str:
+        """The sentence for the manifest."""
+        return f"this desktop offered only the application “{self.name}”"
+
+
+async def supervise(application: SoleApplication, desktop: SharedDesktop, on_failure: Callable[[str], None]) -> None:
+    """Run the application for a desktop's guests until cancelled."""
+    while not _has_guest(desktop):
+        await desktop.wait_changed()
+    while not _is_recorded(desktop):  # noqa: ASYNC110 - nothing announces the first frame
+        await trio.sleep(POLL_S)
+    with suppress(NoDisplayError):  # the recorder reports the loss of the display
+        while True:
+            desktop.audit("application", name=application.name)
+            status = await _run_once(application, desktop)
+            desktop.audit("application_end", name=application.name, status=status)
+            outcome = f"{application.name} {_describe(status)}."
+            if status:
+                on_failure(outcome)
+            await offer_restart(application.display, outcome)
+            await trio.to_thread.run_sync(clear_desktop, application.display)
+
+
+async def _run_once(application: SoleApplication, desktop: SharedDesktop) -> int | None:
+    """Return the exit status, or None if the application was stopped because its guests had gone."""
+    status = None
+    async with bare_nursery() as nursery:
+        nursery.start_soon(show_until_window, application.display, f"Starting {application.name}…")
+        nursery.start_soon(_cancel_when_alone, desktop, nursery.cancel_scope)
+        status = await application.run()
+        nursery.cancel_scope.cancel()
+    return status
+
+
+async def _cancel_when_alone(desktop: SharedDesktop, running: trio.CancelScope) -> None:
+    while _has_guest(desktop):
+        await desktop.wait_changed()
+        with trio.move_on_after(RETURN_S):
+            while not _has_guest(desktop) and any(not guest.ending for guest in desktop.guest_list):
+                await desktop.wait_changed()
+    running.cancel()
+
+
+def _has_guest(desktop: SharedDesktop) -> bool:
+    return any(not guest.watches for guest in desktop.guests)
+
+
+def _is_recorded(desktop: SharedDesktop) -> bool:
+    return desktop.broadcast.number > 0 and not (desktop.grants.is_paused or desktop.grants.missing)
+
+
+def _describe(status: int | None) -> str:
+    if status is None:
+        return "was stopped, because no guest was connected"
+    return f"has failed with exit status {status}" if status else "has ended"
