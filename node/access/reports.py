@@ -15,6 +15,12 @@ from node.home.data_directory import Home
 from node.log import EventLog
 
 
+def unlocked_alert(device: AccessDevice) -> Alert:
+    """Return the alert about a desktop that a visit has left unlocked."""
+    message = f"the desktop could not be locked again after the visit of “{device.name}”: lock it yourself"
+    return Alert("DesktopUnlocked", message, Severity.CRITICAL)
+
+
 class AccessReports:
     """Reports the events of one listener. `on_alert` is called whenever an alert has been queued."""
 
@@ -48,6 +54,16 @@ class AccessReports:
             alert = Alert("RescueVisit", f"{message} It is a rescue visit, because {rescue}.")
         await self._report(device, "device visit", SUCCEEDED, alert, session=session)
 
+    async def waiting(self, device: AccessDevice, session: str, guest: str) -> None:
+        """Ask the owner to admit a device."""
+        command = f"lucid-node shares admit {guest[:12]} --session {session[:12]}"
+        message = f"“{device.name}” waits for ten minutes to be admitted: answer in the web UI, or run `{command}`"
+        await self._alert(Alert("DeviceWaiting", message))
+
+    async def left_unlocked(self, device: AccessDevice) -> None:
+        """Report a desktop that was locked before a visit, and is not afterwards."""
+        await self._alert(unlocked_alert(device))
+
     async def failed(self, device: AccessDevice, reason: str) -> None:
         """Report a visit that could not be recorded, or not to its end."""
         alert = Alert("DeviceRefused", f"the visit of “{device.name}” has failed: {reason}")
@@ -59,5 +75,9 @@ class AccessReports:
         event = AdminEvent(f"device:{device.name}", "access", action, outcome, loggable(details))
         self._log.info(action.replace(" ", "."), device=device.name, outcome=outcome, **details)
         await trio.to_thread.run_sync(self._admin_log.try_append, event)
-        if alert is not None and await trio.to_thread.run_sync(queue_alert, self._home, alert):
+        if alert is not None:
+            await self._alert(alert)
+
+    async def _alert(self, alert: Alert) -> None:
+        if await trio.to_thread.run_sync(queue_alert, self._home, alert):
             self.on_alert()

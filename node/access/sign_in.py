@@ -99,12 +99,12 @@ class SignInGuard:
                 return 0 if attempt.is_signed_by(bytes.fromhex(device.credential), address) else None
 
     def _use(self, device: AccessDevice, step: int) -> AccessDevice | None:
-        """Store a use. Return None if the device was revoked meanwhile, or if its code has been used. Blocks."""
+        """Store a use. Return None if the device or its second factor is gone, or its code has been used. Blocks."""
         now = self._now()
         try:
             with editing(self._home) as editor:
                 current = editor.record.get(device.id)
-                if current is None or 0 < step <= current.last_step:
+                if current is None or current.credential != device.credential or 0 < step <= current.last_step:
                     return None
                 if refusal := REFUSALS.get(device_state(self._home, current, now)) or _policy_refusal(current, now):
                     raise CheckFailedError(refusal)

@@ -2,14 +2,13 @@
 
 It sends `{"session": …}` once the session's opening is stored and the device may come in, and ends the session when it
 receives `{"stop": REASON}`. It sends `{"ended": REASON}` when the guest can no longer return, and the first message
-again once the session is sealed.
+again once the session is sealed. `{"waiting": GUEST}` says that the guest waits for the owner's admission.
 """
 
 import getpass
 import signal
 import socket
 from collections.abc import AsyncIterator
-from math import inf
 from textwrap import shorten
 
 from node.runtime.startup import permanent_imports
@@ -22,9 +21,12 @@ with permanent_imports():
     from node.access.children import Fields, ParentChannel, run_child
     from node.access.devices import AccessDevice, Factor
     from node.access.login_desktop import SESSION_VARIABLES
+    from node.access.reports import unlocked_alert
     from node.access.sandbox import prepare_transfers
-    from node.access.visiting.endings import DECLINED, INTERRUPTED, RESCUE_OVER
+    from node.access.visiting.endings import DECLINED, INTERRUPTED
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
+    from node.access.visiting.screen_lock import lock_again
+    from node.access.visiting.supervision import end_when_idle, wait_for_ending
     from node.access.visiting.valid_settings import settings_warning
     from node.alerts import Alert, queue_alert
     from node.console import format_time
@@ -35,7 +37,7 @@ with permanent_imports():
     from node.sessions.local import LocalSessions
     from node.sessions.recording.recorder import Recorder
     from node.sharing.host.command_log import log_host_command
-    from node.sharing.host.desktop import POLICY_S, SharedDesktop
+    from node.sharing.host.desktop import SharedDesktop
     from node.sharing.host.device_visit import DeviceVisit
     from node.sharing.host.host_commands import HostCommand, HostCommandHandler
     from node.sharing.host.observer import ShareObserver
@@ -49,11 +51,13 @@ _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NO
 
 
 class _VisitObserver(ShareObserver):
-    def __init__(self, home: Home, channel: ParentChannel, notices: list[str], rescue: str) -> None:
+    def __init__(self, home: Home, channel: ParentChannel, device: AccessDevice, order: Fields, rescue: str) -> None:
         self._home = home
         self._actor = f"user:{getpass.getuser()}"
         self._channel = channel
-        self._notices = notices
+        self._device = device
+        self._order = order
+        self._locker = order.get("locker", "")
         self._rescue = rescue
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
@@ -77,17 +81,22 @@ class _VisitObserver(ShareObserver):
         self._commands = commands
         await self._opened.wait()
         desktop = commands.desktop
-        for notice in self._notices:
+        for notice in _notices(self._home, self._device, self._order, self._rescue):
             desktop.say(notice)
         await self._channel.send(session=desktop.opening.session.hex(), rescue=self._rescue)
-        why = ""
-        with trio.move_on_after(RESCUE_S if self._rescue else inf):
-            while not (why := _final_refusal(desktop)):
-                with trio.move_on_after(POLICY_S if desktop.policy.hours or desktop.policy.visit_s else inf):
-                    await desktop.wait_changed()
-        why = why or RESCUE_OVER
+        async with bare_nursery() as nursery:
+            nursery.start_soon(self._report_waiting, desktop)
+            if self._device.idle_s:
+                nursery.start_soon(end_when_idle, desktop, self._device.idle_s)
+            why = await wait_for_ending(desktop, is_rescue=bool(self._rescue))
+            nursery.cancel_scope.cancel()
         await self._channel.send(ended=why)
         await self._end(why)
+
+    async def _report_waiting(self, desktop: SharedDesktop) -> None:
+        while not (waiting := desktop.guest_list.waiting):
+            await desktop.wait_changed()
+        await self._channel.send(waiting=waiting[0].node.hex())
 
     def on_link_declined(self, guest: NodeId) -> None:  # noqa: ARG002
         if self._commands is not None:
@@ -97,22 +106,24 @@ class _VisitObserver(ShareObserver):
     async def follow_orders(self) -> None:
         """End the visit when the listener says so or has gone."""
         order = await self._channel.receive() or {}
-        await self._end(order.get("stop", INTERRUPTED))
+        await (self._end(order["stop"]) if "stop" in order else self._end_without_listener())
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:
         """Seal the session when the listener is killed."""
         await anext(signals)
+        await self._end_without_listener()
+
+    async def _end_without_listener(self) -> None:
+        locker, self._locker = self._locker, ""
         await self._end(INTERRUPTED)
+        with trio.CancelScope(shield=True):
+            if locker and not await lock_again(self._order, locker):
+                queue_alert(self._home, unlocked_alert(self._device))
 
     async def _end(self, why: str) -> None:
         if self._commands is not None:
             await self._commands.desktop.close(why)
         self.stop.set()
-
-
-def _final_refusal(desktop: SharedDesktop) -> str:
-    """Return why the session's only guest cannot return to it, so that recording on would serve nobody."""
-    return next((guest.ending or desktop.grants.policy_refusal(guest.node) for guest in desktop.guest_list), "")
 
 
 def _quota_shortage(home: Home, device: AccessDevice) -> str:
@@ -152,6 +163,8 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
     request = ShareRequest(
         link=True,
         allow=tuple(right for right in rights if not (is_virtual and right is Right.SOUND)),
+        admit="ask" if device.needs_admission else "auto",
+        audit_programs=home.config().audit,
         policy=device.policy,
         files=prepare_transfers(home, device.id) if is_virtual and device.desktop.is_sandboxed else None,
         sound="off" if is_virtual else "desktop" if Right.SOUND in rights else None,
@@ -168,8 +181,9 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         is_virtual,
         int(order["gateway"]),
         is_rescue=bool(rescue),
+        account=device.desktop.account if is_virtual else "",
     )
-    observer = _VisitObserver(home, channel, _notices(home, device, order, rescue), rescue)
+    observer = _VisitObserver(home, channel, device, order, rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with visit.listener, bare_nursery() as nursery:
             nursery.start_soon(observer.follow_orders)

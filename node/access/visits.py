@@ -5,6 +5,7 @@ import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -17,6 +18,7 @@ from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.reports import AccessReports
 from node.access.virtual_desktops import VirtualDesktops
 from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
+from node.access.visiting.screen_lock import ScreenLocks
 from node.exits import CheckFailedError, CommandError, UnavailableError, error_from_json
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
@@ -37,6 +39,10 @@ _NO_START: Final = (
     "the desktop did not start in time. GNOME and KDE Plasma may be waiting for consent at the machine: "
     "its owner gives it once, by running `lucid-node share` there"
 )
+
+
+class _NoDesktopError(UnavailableError):
+    """A visit could be recorded, but its desktop is not available."""
 
 
 class DeviceSession:
@@ -129,6 +135,7 @@ class Visits:
         """Each device's latest visit. One that has ended stays, so that a guest who reconnects learns why."""
         self._replaced = deque[DeviceSession](maxlen=_REPLACED_KEPT)
         self.reserve = RescueReserve(home)
+        self._locks = ScreenLocks()
         self._unsealed = set[DeviceSession]()
         self._closing = ""
         self.on_drop: Callable[[], None] = lambda: None
@@ -183,7 +190,8 @@ class Visits:
                     nursery.cancel_scope.cancel()
         except (CommandError, OSError) as error:
             is_reported = not visit.ending or visit.session
-            visit.end(str(error) if visit.session else f"the visit cannot be recorded, so nobody may come in: {error}")
+            is_recordable = visit.session or isinstance(error, _NoDesktopError)
+            visit.end(str(error) if is_recordable else f"the visit cannot be recorded, so nobody may come in: {error}")
             if is_reported:
                 await self._reports.failed(visit.device, str(error))
         visit.end("the session has ended at the machine: sign in again")
@@ -203,7 +211,7 @@ class Visits:
             try:
                 login = await trio.to_thread.run_sync(find_login, self._desktops.displays)
                 if login is not None:
-                    await self._share(visit, login, "")
+                    await self._share_login(visit, login)
                     return
                 problem = NOBODY_LOGGED_IN
             except UnavailableError as error:
@@ -211,9 +219,21 @@ class Visits:
                     raise
                 problem = str(error)
             if choice is DesktopChoice.LOGIN:
-                raise UnavailableError(f"{problem}. The owner can add a device with a virtual desktop instead")
+                raise _NoDesktopError(f"{problem}. The owner can add a device with a virtual desktop instead")
             notice = f"This is your virtual desktop, because the logged-in one is not available: {problem}."
         await self._share(visit, None, notice)
+
+    async def _share_login(self, visit: DeviceSession, login: Fields) -> None:
+        """Share the logged-in desktop. If it was locked, lock it when the visit ends, before the sealing."""
+
+        async def restore_lock(task_status: trio.TaskStatus[str]) -> None:
+            async with self._locks.restoring(login, partial(self._reports.left_unlocked, visit.device)) as locker:
+                task_status.started(locker)
+                await visit.has_ended.wait()
+
+        async with bare_nursery() as nursery:
+            await self._share(visit, login | {"locker": await nursery.start(restore_lock)}, "")
+            nursery.cancel_scope.cancel()
 
     async def _share(self, visit: DeviceSession, login: Fields | None, notice: str) -> None:
         """Run one session, on the virtual desktop if there is no `login`. Raises UnavailableError or OSError."""
@@ -243,11 +263,14 @@ class Visits:
                     opened = await _receive(channel, "the recorder has crashed")
                     visit.session, visit.rescue = opened["session"], opened.get("rescue", "")
                 if starting.cancelled_caught:
-                    raise UnavailableError(_NO_START)
+                    raise _NoDesktopError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)
 
     async def _virtual_desktop(self, device: AccessDevice) -> Fields:
-        variables, since = await self._desktops.open(device)
+        try:
+            variables, since = await self._desktops.open(device)
+        except CommandError as error:
+            raise _NoDesktopError(str(error)) from error
         return variables | {"since": str(since)}
 
     async def _follow(self, visit: DeviceSession, channel: ParentChannel, *, is_virtual: bool) -> None:
@@ -265,6 +288,8 @@ class Visits:
             while "session" not in (message := await _receive(channel, f"the recorder has crashed, {_UNSEALED}")):
                 if "ended" in message:
                     visit.end(message["ended"])
+                elif "waiting" in message:
+                    await self._reports.waiting(visit.device, visit.session, message["waiting"])
             nursery.cancel_scope.cancel()
             return
         raise UnavailableError(f"the recorder has stopped responding, {_UNSEALED}")

@@ -6,3 +6,4 @@ STOPPING: Final = "the machine or its access service is shutting down or restart
 INTERRUPTED: Final = "the machine's access service or the recorder was stopped: sign in again"
 DECLINED: Final = "you have left without agreeing to the recording: sign in again"
 RESCUE_OVER: Final = "the time for a rescue visit is over: sign in again"
+UNANSWERED: Final = "the recording notice or your request for admission was not answered in time: sign in again"

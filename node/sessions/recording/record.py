@@ -67,6 +67,8 @@ class Hosting:
     audit_files: bool = False
     trace: "DesktopTrace | None" = None
     """The source of programs and files on a fresh desktop."""
+    account: str = ""
+    """The user who runs the desktop's programs, if it is another than the recorder's."""
     ignores_quota: bool = False
     """Whether this is a rescue visit, without which the absent owner could not raise the quota."""
 
@@ -189,7 +191,8 @@ class _Recording:
             return self.hosting.trace.follow
         wants_files = self.hosting is not None and self.hosting.audit_files
         is_wanted = self.request.audit_programs or wants_files
-        return partial(poll_programs, name, wants_files=wants_files) if is_wanted else None
+        account = self.hosting.account if self.hosting else ""
+        return partial(poll_programs, name, wants_files=wants_files, account=account) if is_wanted else None
 
     async def _write(self, source: RecordingInput) -> Manifest:
         """Write the session into the data directory. `lucid-node pause` works in the meantime."""

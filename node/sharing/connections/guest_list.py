@@ -47,6 +47,8 @@ class _Invitation:
     """The first node that used it; no other may."""
     is_standing: bool = False
     """Whether it comes from standing access, with which the owner has admitted the guest in advance."""
+    is_for_device: bool = False
+    """Whether a device has brought it. Its session asks the owner only if that device has to wait."""
     is_revoked: bool = False
 
 
@@ -158,7 +160,7 @@ class GuestList:
 
         A device brings its own `secret`. That invitation is not the owner's to pass on.
         """
-        invitation = _Invitation(watches, expires, is_standing=bool(secret))
+        invitation = _Invitation(watches, expires, is_standing=bool(secret), is_for_device=bool(secret))
         secret = secret or secrets.token_bytes(SECRET_BYTES)
         self._invitations[secret] = invitation
         return secret
@@ -216,7 +218,7 @@ class GuestList:
             self._note("arrive", node=node.hex())
         elif guest.watches and not invitation.watches:  # an observer who becomes a guest is admitted anew
             guest.watches = guest.is_approved = guest.is_in = False
-        guest.is_approved |= invitation.is_standing
+        guest.is_approved |= invitation.is_standing and not (invitation.is_for_device and self.asks)
         guest.has_timed_out = False
         return guest
 

@@ -61,6 +61,8 @@ def _set_name(desktop: SharedDesktop, guest: Guest, name: str) -> None:
 
 
 def _queue_input(desktop: SharedDesktop, guest: Guest, content: object) -> None:
+    if content.get("do") if isinstance(content, dict) else content:
+        desktop.note_activity()
     if isinstance(content, list):
         desktop.input.receive_unnumbered(guest, content)
     elif isinstance(content, dict) and any(event.kind == "p" for event in desktop.input.receive(guest, content)):
@@ -91,6 +93,7 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
             except UsageError as error:
                 raise BadMessageError(str(error)) from error
             desktop.note(guest, "chat", text=text)
+            desktop.note_activity()
             desktop.chat.post(guest, text)
         case SharingMessageKind.RESIZE if desktop.resize and not desktop.grants.is_paused:
             size = parse_fields(message, width=int, height=int)
@@ -107,6 +110,7 @@ def _point(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> Non
         desktop.point(guest.node, None)
         return
     position = parse_fields(message, x=int, y=int)
+    desktop.note_activity()
     if not guest.has_pointed:
         guest.has_pointed = True
         desktop.note(guest, "point")

@@ -54,6 +54,7 @@ class AuditedTransfer:
         """Check and count bytes that are about to be sent or stored. Raises FileRefusedError."""
         self.check()
         self._desktop.spend(self.node, self.right, self.item)
+        self._desktop.note_activity()
         self.passed += count
 
     def finish(self) -> None:

@@ -111,6 +111,8 @@ class SharedDesktop:
         self.reachability: Reachability | None = None
         """Whether the session's links work; None if it has no address of its own."""
         self.chat = Chat(partial(self.recipients, GuestChannel.CHAT), now)
+        self.active_at = 0.0
+        """When a guest last typed, pointed, chatted or moved a part of a file, by trio's clock."""
         self._checked_at = 0.0
         """When the guests were last checked."""
         self._until_check = trio.CancelScope()
@@ -390,6 +392,10 @@ class SharedDesktop:
         if not guest.may_be_noted():
             raise BadMessageError("this guest's actions exceed the rate limit of the audit trail")
         self.audit(kind, node=guest.node.hex(), **fields)
+
+    def note_activity(self) -> None:
+        """Note that a guest has done something. What a viewer sends by itself does not count."""
+        self.active_at = trio.current_time()
 
     async def paste(self, guest: Guest, text: str) -> bool:
         """Put the text of a guest who may paste on the clipboard, and return whether it is. Raises BadMessageError."""

@@ -24,3 +24,5 @@ class DeviceVisit:
     gateway_port: int
     """The loopback port of that process, to which temporary addresses lead."""
     is_rescue: bool = False
+    account: str = ""
+    """The other user who runs the desktop's programs, if any."""

@@ -87,6 +87,7 @@ async def share(
                 audit_files=request.audit_files,
                 trace=display.trace,
                 ignores_quota=device is not None and device.is_rescue,
+                account=device.account if device else "",
             )
             recording = _recording_of(request, display.name)
             result = await record(home, secrets, recording, observer=observer, stop=stop, hosting=hosting)

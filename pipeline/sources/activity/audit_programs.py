@@ -6,6 +6,7 @@ a program's name is recorded, because its arguments can contain passwords. Sourc
 """
 
 import os
+import pwd
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -52,9 +53,13 @@ def _without_screen(display: bytes) -> bytes:
 
 
 class ProgramScanner:
-    """Finds the programs that have started on one display since the last scan."""
+    """Finds the programs that have started on one display since the last scan.
 
-    def __init__(self, display: str) -> None:
+    All programs of `account` count, because another user's environment cannot be read.
+    """
+
+    def __init__(self, display: str, account: str = "") -> None:
+        self._user = pwd.getpwnam(account).pw_uid if account else None
         name = _without_screen(os.fsencode(display))
         own = _displays(os.getpid())
         self._names = own if name in own else {name}  # a Wayland session and its Xwayland are one desktop
@@ -82,6 +87,9 @@ class ProgramScanner:
         while (process := _read_process(pid)) is not None:
             if displays := _displays(pid):
                 return not displays.isdisjoint(self._names)
+            with suppress(OSError):
+                if self._user is not None and os.stat(f"/proc/{pid}").st_uid == self._user:
+                    return True
             pid = process.parent
         return False
 
@@ -94,9 +102,11 @@ def _displays(pid: int) -> set[bytes]:
     return set()
 
 
-async def poll_programs(display: str, log: EventSink, *, wants_files: bool = False) -> None:
+async def poll_programs(display: str, log: EventSink, *, wants_files: bool = False, account: str = "") -> None:
     """Log the programs that start on a display, until cancelled. `wants_files` only adds a gap for them."""
-    scanner = ProgramScanner(display)
+    scanner = ProgramScanner(display, account)
+    if account:
+        log("gap", source="programs", reason=f"programs that {account} starts outside this desktop are listed too")
     if wants_files:
         log("gap", source="files", reason="the desktop's programs cannot be traced")
     log("gap", source="programs", reason=f"a program that runs for less than {POLL_S} s can be missed")

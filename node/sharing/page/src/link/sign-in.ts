@@ -3,8 +3,10 @@
 import { hex, unhex } from "../bytes.ts"
 import { element, messageOf, onClick, onSubmit, setEnabled, setText, setVisible } from "../dom.ts"
 import { showCard } from "../notices.ts"
+import { recall, remember } from "../storage.ts"
 import { onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
+import { on } from "../visit/state.ts"
 import type { DeviceLink, Link } from "./address.ts"
 import { TERMS } from "./link-route.ts"
 
@@ -14,23 +16,34 @@ const UNREACHABLE = "the machine does not answer: try again, or choose “New To
 
 type Ticket = Partial<Record<"visit" | "secret" | "owner" | "name" | "error", string>>
 
-async function requestVisit({ host, deviceSecret }: DeviceLink, password: string): Promise<Link> {
+function requestTicket({ host, deviceSecret }: DeviceLink, password: string): Promise<Ticket> {
   const body = JSON.stringify({ secret: hex(deviceSecret), password })
-  const ticket: Ticket = await fetch(`http://${host}/access`, {
+  return fetch(`http://${host}/access`, {
     method: "POST",
     body,
     signal: AbortSignal.timeout(SIGN_IN_MS),
   })
     .then((response) => response.json())
     .catch(() => ({}))
+}
+
+/** Return the link to a ticket's visit. Throws the machine's refusal. */
+function linkOf(host: string, ticket: Ticket): Link {
   const { visit, secret, owner, name = "", error = UNREACHABLE } = ticket
   if (!visit || !secret || !owner) throw new Error(error)
   const path = `/visit/${encodeURIComponent(visit)}`
   return { host, secret: unhex(secret), ownerPrefix: unhex(owner), device: { path, name } }
 }
 
-/** Ask for the second factor until the machine accepts it. */
+/**
+ * Ask for the second factor until the machine accepts it, unless this tab was reloaded during a visit.
+ * A ticket is worthless once the machine has ended its visit, and the guest is then told why.
+ */
 export function signIn(link: DeviceLink): Promise<Link> {
+  const key = `${link.host}/${hex(link.deviceSecret)}/ticket`
+  on("ended", () => remember(key, ""))
+  const kept = recall(key)
+  if (kept) return Promise.resolve(linkOf(link.host, JSON.parse(kept)))
   const field = element("factor", HTMLInputElement)
   showCard("Sign in", TERMS.replace("If you agree", "If you sign in"))
   setVisible("sign-in", true)
@@ -40,7 +53,9 @@ export function signIn(link: DeviceLink): Promise<Link> {
       setEnabled("sign-in-submit", false)
       setText("sign-in-problem", "")
       try {
-        const visit = await requestVisit(link, field.value)
+        const ticket = await requestTicket(link, field.value)
+        const visit = linkOf(link.host, ticket)
+        remember(key, JSON.stringify(ticket))
         field.value = ""
         setVisible("sign-in", false)
         resolve(visit)
