@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis, NodeId
 from node import value_parsers
 from node.access.calls import apply_changes
+from node.access.desktops.control import apply_withdrawal
 from node.access.devices import (
     AccessDevice,
     AccessEditor,
@@ -171,7 +172,7 @@ def turn_off(home: Home) -> None:
     home.check()
     if home.access_on.exists():  # without the lock and the record, so that nothing can prevent it
         set_mark(home.access_on, is_set=False)
-    apply_changes(home)
+    apply_withdrawal(home)
 
 
 def add_device(home: Home, request: DeviceRequest) -> AddedDevice:
@@ -232,7 +233,7 @@ def revoke_device(home: Home, name: str) -> AccessDevice:
                     "revoke it again once the disk can be written"
                 ) from error
     finally:
-        apply_changes(home)
+        apply_withdrawal(home)
     return device
 
 

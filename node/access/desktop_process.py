@@ -1,14 +1,15 @@
 """The process that keeps one device's virtual desktop: an X server, and a session that restarts if it ends.
 
 The X server belongs to the recorder's account. The session runs in a sandbox, under another account, or as the owner.
+This process outlives updates of the package, so it must import everything when it starts.
 """
 
 import os
-import shlex
+import pwd
 import signal
-from base64 import b64encode
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -20,11 +21,14 @@ with permanent_imports():
 
     from consensus.records import unpack
     from node.access.children import Fields, ParentChannel, run_child
+    from node.access.desktops.accounts import login_refusal, run_in_login
+    from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
+    from node.access.desktops.processes import owning_descendants
     from node.access.devices import DeviceDesktop
     from node.access.login_desktop import SESSION_VARIABLES
     from node.access.prerequisites import check_account, check_programs
     from node.access.sandbox import sandbox_command
-    from node.appliance.access_units import account_socket
+    from node.control.client import peer_pid
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
@@ -32,21 +36,12 @@ with permanent_imports():
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
     from pipeline.child import child
+    from pipeline.clock import wall_ms
     from pipeline.programs import enter
-    from pipeline.sources.x11.display import NoDisplayError, authority
+    from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 
 RESTART_S: Final = 1.0
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
-_ACCOUNT_SCRIPT: Final = """\
-cd
-XDG_RUNTIME_DIR=$(mktemp -d)
-trap 'rm -rf "$XDG_RUNTIME_DIR"' EXIT
-trap exit TERM
-export XDG_RUNTIME_DIR DISPLAY={display} XAUTHORITY="$XDG_RUNTIME_DIR/xauthority"
-echo {cookie} | base64 -d >"$XAUTHORITY"
-{{ {session}; kill $$; }} </dev/null >/dev/null 2>&1 &
-"""
-"""The account's shell then waits for more input. When the socket is closed it exits, and systemd ends the rest."""
 
 
 async def _keep(home: Home, channel: ParentChannel, order: Fields) -> None:
@@ -55,28 +50,56 @@ async def _keep(home: Home, channel: ParentChannel, order: Fields) -> None:
     check_account(desktop)
     # The display's cookie file would otherwise include the cookies of the owner's own displays.
     set_variables(dict.fromkeys((*SESSION_VARIABLES, *_OF_THE_LISTENER)) | {"XAUTHORITY": os.devnull})
+    lifetime = DesktopLifetime(home, order)
     try:
         with trio.open_signal_receiver(signal.SIGTERM) as signals:
-            async with resizable_display(*FRESH_SIZE, lambda _warning: None) as resizer, bare_nursery() as nursery:
-                display = resizer.display
-                await trio.to_thread.run_sync(virtual_desktop.paint, display)
-                nursery.start_soon(_restart, await _session(home, order, desktop, display))
-                if not desktop.session:
-                    nursery.start_soon(virtual_desktop.maximise_terminal, display)
-                await channel.send(DISPLAY=display, XAUTHORITY=authority())
-                await anext(signals)
+            async with lifetime.listening(), bare_nursery() as nursery:
+                nursery.start_soon(_end_on_signal, signals, lifetime)
+                with runtime_directory(), owning_descendants():
+                    await _show(home, channel, order, desktop, lifetime)
                 nursery.cancel_scope.cancel()
     except NoDisplayError as error:
         raise UnavailableError(str(error)) from error
 
 
+async def _show(
+    home: Home, channel: ParentChannel, order: Fields, desktop: DeviceDesktop, lifetime: DesktopLifetime
+) -> None:
+    """Run the display and its session until the desktop must end."""
+    async with resizable_display(*FRESH_SIZE, lambda _warning: None) as resizer, bare_nursery() as nursery:
+        display = resizer.display
+        await trio.to_thread.run_sync(virtual_desktop.paint, display)
+        nursery.start_soon(_end_with_display, display, lifetime)
+        nursery.start_soon(_restart, await _session(home, order, desktop, display))
+        if not desktop.session:
+            nursery.start_soon(virtual_desktop.maximise_terminal, display)
+        variables = {"DISPLAY": display, "XAUTHORITY": authority()}
+        await lifetime.serve(channel, variables | {"since": str(wall_ms()), "kind": order.get("kind", "")})
+        nursery.cancel_scope.cancel()
+
+
+async def _end_on_signal(signals: AsyncIterator[int], lifetime: DesktopLifetime) -> None:
+    await anext(signals)
+    lifetime.end()
+
+
+async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
+    """End the desktop if its X server exits, so that the next visit starts a new one."""
+    connection = await trio.to_thread.run_sync(open_display, display)
+    with closing(connection), socket.socket(fileno=os.dup(connection.fileno())) as sock:
+        server = os.pidfd_open(peer_pid(sock))
+    try:
+        await trio.lowlevel.wait_readable(server)
+    finally:
+        os.close(server)
+    lifetime.end()
+
+
 async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> Callable[[], Awaitable[None]]:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
     session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
-    if desktop.account:
-        cookie = b64encode(Path(authority()).read_bytes()).decode()
-        script = _ACCOUNT_SCRIPT.format(display=display, cookie=cookie, session=shlex.join(session))
-        return partial(_run_as, desktop.account, script)
+    if account := await _login_account(desktop):
+        return partial(_run_as, account, display, session)
     if not desktop.is_sandboxed:
         own = ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *virtual_desktop.ADOPT_ORPHANS]
         return partial(_run, [*own, *session])
@@ -84,6 +107,18 @@ async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: s
     if not await virtual_desktop.can_sandbox(sandbox):
         raise UnavailableError(f"the desktop cannot have its sandbox, because {virtual_desktop.FORBIDDEN}")
     return partial(_run, [*sandbox, *session])
+
+
+async def _login_account(desktop: DeviceDesktop) -> str:
+    """Return the account in whose login session the programs run, or an empty string if they run here."""
+    if desktop.account or desktop.is_sandboxed:
+        return desktop.account
+    try:
+        owner = pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:  # a container may run under any user ID
+        return ""
+    # An expired password must not lock out the owner, who alone could renew it.
+    return "" if await login_refusal(owner) else owner
 
 
 async def _restart(run: Callable[[], Awaitable[None]]) -> None:
@@ -97,12 +132,9 @@ async def _run(command: list[str]) -> None:
         await session.wait()
 
 
-async def _run_as(account: str, script: str) -> None:
-    with suppress(OSError, trio.BrokenResourceError):  # the service is restarting
-        async with await trio.open_unix_socket(account_socket(account)) as shell:
-            await shell.send_all(script.encode())
-            async for _ in shell:
-                pass
+async def _run_as(account: str, display: str, session: list[str]) -> None:
+    with suppress(OSError):  # the socket is being installed again
+        await run_in_login(account, display, Path(authority()), session)
 
 
 if __name__ == "__main__":

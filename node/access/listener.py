@@ -10,6 +10,7 @@ import trio
 
 from consensus.ids import Millis
 from node.access.calls import APPLY, PROBE, ListenerState
+from node.access.desktops.control import RESTART, RESTARTED, DesktopRestartArguments, DesktopRestartResult
 from node.access.devices import (
     REFUSALS,
     REVOKED,
@@ -153,6 +154,18 @@ class AccessListener:
         self.apply()  # the device may have been revoked since it was checked
         return encode_ticket(visit.token, visit.secret, self.keys.secrets.identity.public, device.name)
 
+    async def restart_desktop(self, device: str) -> bool:
+        """End a device's virtual desktop once its visit is sealed, and return whether it was running."""
+        if device not in self.desktops.devices:
+            return False
+        while self.visits.is_sealing(device):
+            for visit in self.visits.running:
+                if visit.device.id == device:
+                    visit.end(RESTARTED)
+            await trio.sleep(CHECK_S / 10)
+        await self.desktops.close(device)
+        return True
+
     def address_of(self, record: AccessRecord) -> str:
         """Return the host name under which devices reach the gateway."""
         return record.address
@@ -166,14 +179,24 @@ class AccessListener:
 
 @asynccontextmanager
 async def open_listener(
-    home: Home, passphrase: bytes | None, log: EventLog, hidden: str = "", now: Callable[[], Millis] = wall_ms
+    home: Home,
+    passphrase: bytes | None,
+    log: EventLog,
+    hidden: str = "",
+    now: Callable[[], Millis] = wall_ms,
+    *,
+    keeps_desktops: bool = False,
 ) -> AsyncIterator[AccessListener]:
-    """Serve the gateway on loopback. At the end, visits are sealed before their desktops end. Raises CommandError."""
+    """Serve the gateway on loopback. Raises CommandError.
+
+    At the end, visits are sealed. Their desktops then end, unless it `keeps_desktops` for the next listener.
+    """
     keys = await trio.to_thread.run_sync(_Keys, home, passphrase)
     reports = AccessReports(home, keys.secrets.identity, log)
     (listening,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=BACKLOG)
     async with bare_nursery() as outer:
-        desktops = VirtualDesktops(home, outer, hidden)
+        desktops = VirtualDesktops(home, outer, hidden, are_lasting=keeps_desktops)
+        desktops.adopt()
         async with bare_nursery() as sessions:
             port = listening.socket.getsockname()[1]
             visits = Visits(home, sessions, desktops, reports, keys.current, port)
@@ -196,7 +219,10 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
     busy = UnavailableError(f"unattended access is already being served for {home.path}: see `lucid-node access`")
     with file_lock(home.access_local, busy=busy), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with bare_nursery() as outer:  # tor outlives the visits, so that guests learn why they end
-            async with open_listener(home, passphrase, log, hidden) as listener, bare_nursery() as nursery:
+            async with (
+                open_listener(home, passphrase, log, hidden, keeps_desktops=True) as listener,
+                bare_nursery() as nursery,
+            ):
                 publication = Publication(home, listener.port, log, outer)
                 listener.visits.on_drop = publication.request_probe
                 await nursery.start(_control(home, listener, publication, log).serve)
@@ -238,8 +264,12 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
         await publication.probe()
         return {}
 
+    async def restart(request: Request[DesktopRestartArguments]) -> DesktopRestartResult:
+        return {"was_running": await listener.restart_desktop(request.args["device"])}
+
     control = ControlServer(home.access_local, log)
     control.register(APPLY, apply)
+    control.register(RESTART, restart)
     control.register(PROBE, probe)
     control.register(LINK, lambda request: LinkApi(publication.tor).publish(request))
     control.register(RENEW, lambda request: LinkApi(publication.tor).renew(request))

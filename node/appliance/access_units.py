@@ -1,34 +1,73 @@
-"""The systemd units of unattended access: the listener, and a socket for each account that runs virtual desktops.
+"""The systemd units of unattended access.
+
+    lucid-access.service ── lucid-display.socket ── lucid-display@.service: one desktop's X server, and any sandbox
+                                                     └─ lucid-desktop-ACCOUNT.socket ── its programs' login session
 
 The listener has a unit of its own, because the node's sandbox hides displays, namespaces and home directories.
-An account's socket starts a shell as that account. Only the recorder's account can connect to it, so no sudo rule is
-needed, and systemd ends all of a desktop's programs when the connection is closed.
+Each connection to a socket starts a new unit, which a restart of the listener does not affect. Only the recorder's
+account can connect, so no sudo rule is needed.
 """
 
 import pwd
 import re
+import shlex
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CREDENTIAL, FIREWALL, Service, quote_value
-from node.exits import UsageError, explain_os_errors
+from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from pipeline import durable
+from pipeline.programs import python_command
 
 ACCESS: Final = "lucid-access.service"
 ACCESS_UNIT: Final = service.UNIT.with_name(ACCESS)
 SEALED: Final = service.SEALED.with_name("lucid-access.passphrase")
 SOCKETS: Final = Path("/run/lucid-desktops")
+DISPLAY_SOCKET: Final = SOCKETS / ".display"
+"""Starts a desktop's process. No account has this name."""
+DESKTOP_PROCESS: Final = "node.access.desktop_process"
+_TRANSFERS: Final = Path("/var/lib/lucid-transfers")
+NEEDRESTART: Final = Path("/etc/needrestart/conf.d/lucid-desktops.conf")
+_NO_RESTART: Final = "$nrconf{override_rc}{qr(^lucid-(display|desktop-.+)\\@)} = 0;\n"
 _HEADER: Final = "# Generated and overwritten by `lucid-node access on`. Put local changes into a drop-in.\n"
 _ACCOUNT: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
+
+# Root runs these scripts around a login session. Each becomes one line of a unit.
+_REFUSE_LOCKED: Final = """! getent shadow "$1" | grep -qE '^[^:]*:!+[^!:]'"""
+"""PAM notices a locked password only when it asks for one. An account that never had one, with `!`, is not locked."""
+_STOP_ON_HANG_UP: Final = r"""
+trap '' PIPE;
+{
+    while sleep 3 && printf '\0'; do :; done;
+    systemctl --no-block stop "$1";
+} &
+"""
+"""The account's shell exits by itself when the connection is closed, but the account could suspend it."""
+_END_SESSION: Final = """
+exec >/dev/null 2>&1;
+for session in $(loginctl show-user --value -p Sessions "$1"); do
+    [ "$(loginctl show-session --value -p Desktop "$session")" = "$2" ] || continue;
+    systemctl --no-block stop "session-$session.scope";
+    sleep 1;
+    systemctl kill --signal=KILL "session-$session.scope";
+done
+"""
+"""logind moves the programs out of the unit into a session's scope, and by default lets them outlive the login."""
 
 
 def account_socket(account: str) -> Path:
     """Return the socket that starts a shell as an account."""
     return SOCKETS / account
+
+
+def account_transfers(account: str) -> Path:
+    """Return the directory that an account shares with the recorder. The account cannot replace it with a link."""
+    return _TRANSFERS / account
 
 
 def check_desktop_account(account: str, recorder: int) -> None:
@@ -65,7 +104,7 @@ def listener_unit(node: Service) -> str:
         *([f"LoadCredentialEncrypted={CREDENTIAL}:{SEALED}"] if node.credential else []),
         "Restart=always",
         "RestartSec=10",
-        "# SIGTERM goes to the listener, which seals the visits before it ends their desktops.",
+        "# SIGTERM goes to the listener, which seals the visits before it ends their recorders.",
         "KillMode=mixed",
         "TimeoutStopSec=60",
         "# A program of a desktop that runs out of memory must not end access.",
@@ -78,49 +117,94 @@ def listener_unit(node: Service) -> str:
     return _HEADER + "\n".join([*lines, ""])
 
 
-def account_units(account: str, recorder: str) -> dict[str, str]:
-    """Return the texts of an account's units, by file name."""
-    listening = f"""\
+def _socket_unit(description: str, path: Path, recorder: str) -> str:
+    return f"""{_HEADER}\
 [Unit]
-Description=Virtual desktops of Lucid under the account {account}
+Description={description}
+Before={ACCESS}
 
 [Socket]
-ListenStream={account_socket(account)}
+ListenStream={path}
 SocketUser={recorder}
 SocketMode=0600
 Accept=yes
+MaxConnections=256
 RemoveOnStop=yes
 
 [Install]
 WantedBy=multi-user.target
 """
-    shell = f"""\
-[Unit]
-Description=Virtual desktop of Lucid under the account {account}
-CollectMode=inactive-or-failed
 
-[Service]
-ExecStart=-/bin/sh
-StandardInput=socket
-User={account}
-OOMPolicy=continue
-TimeoutStopSec=5
-"""
+
+def _desktop_unit(description: str, settings: Iterable[str]) -> str:
+    lines = [
+        "[Unit]",
+        f"Description={description}",
+        "CollectMode=inactive-or-failed",
+        "# A restart would close the programs, and could not start them again.",
+        "RefuseManualStart=yes",
+        "# At shutdown, the visits are sealed first.",
+        f"Before={ACCESS}",
+        "",
+        "[Service]",
+        *settings,
+        "StandardInput=socket",
+        "RuntimeDirectory=%p-%i",
+        "RuntimeDirectoryMode=0700",
+        "OOMPolicy=continue",
+        "TimeoutStopSec=15",
+    ]
+    return _HEADER + "\n".join([*lines, ""])
+
+
+def _as_root(script: str, *arguments: str) -> str:
+    return " ".join(["+:/bin/sh -c", quote_value(" ".join(script.split())), "sh", *arguments])
+
+
+def display_units(python: Path, home: Path, recorder: str) -> dict[str, str]:
+    """Return the texts of the units that run the desktops' processes, by file name."""
+    command = [str(python), *python_command(DESKTOP_PROCESS, home, 0)[1:]]
+    settings = [
+        f"ExecStart=-:{' '.join(map(quote_value, command))}",
+        f"User={recorder}",
+        "StandardOutput=journal",
+        "KillMode=mixed",
+        "LimitCORE=0",
+    ]
     return {
-        f"lucid-desktop-{account}.socket": _HEADER + listening,
-        f"lucid-desktop-{account}@.service": _HEADER + shell,
+        "lucid-display.socket": _socket_unit("Virtual desktops of Lucid", DISPLAY_SOCKET, recorder),
+        "lucid-display@.service": _desktop_unit("Virtual desktop of Lucid", settings),
+    }
+
+
+def account_units(account: str, recorder: str) -> dict[str, str]:
+    """Return the texts of an account's units, by file name."""
+    settings = [
+        *([] if account == recorder else [f"ExecStartPre={_as_root(_REFUSE_LOCKED, account)}"]),
+        "ExecStart=-/bin/sh",
+        f"ExecStartPost={_as_root(_STOP_ON_HANG_UP, '%n')}",
+        f"ExecStopPost=-{_as_root(_END_SESSION, account, 'lucid-%i')}",
+        f"User={account}",
+        "PAMName=login",
+        "Environment=XDG_SESSION_CLASS=user XDG_SESSION_DESKTOP=lucid-%i",
+        "IgnoreSIGPIPE=no",
+    ]
+    description = f"Login of {account} on a virtual desktop of Lucid"
+    return {
+        f"lucid-desktop-{account}.socket": _socket_unit(description, account_socket(account), recorder),
+        f"lucid-desktop-{account}@.service": _desktop_unit(description, settings),
     }
 
 
 def install_listener(node: Service, passphrase: bytes | None) -> None:
-    """Start the listener now and at boot. One that runs unchanged keeps its desktops. Raises UnavailableError."""
+    """Start the listener now and at boot. One that runs unchanged keeps its visits. Raises UnavailableError."""
     text = listener_unit(node).encode()
     with explain_os_errors(f"cannot write {ACCESS_UNIT}"):
         is_changed = not ACCESS_UNIT.exists() or ACCESS_UNIT.read_bytes() != text
         if passphrase is not None:
             service.seal_credential(SEALED, passphrase)
         durable.replace(ACCESS_UNIT, text, 0o644)
-    service.run("systemctl", "daemon-reload")
+    refresh_desktop_units()
     service.run("systemctl", "enable", ACCESS)
     service.run("systemctl", "--no-block", "restart" if is_changed else "start", ACCESS)
 
@@ -129,11 +213,56 @@ def install_accounts(accounts: Iterable[str], recorder: service.Account) -> None
     """Let the recorder's account start desktops as these accounts, now and after each boot. Raises CommandError."""
     for account in accounts:
         check_desktop_account(account, pwd.getpwnam(recorder.user).pw_uid)
-        for name, text in account_units(account, recorder.user).items():
-            with explain_os_errors(f"cannot write {name}"):
-                durable.replace(ACCESS_UNIT.with_name(name), text.encode(), 0o644)
-        service.run("systemctl", "daemon-reload")
-        service.run("systemctl", "enable", "--now", f"lucid-desktop-{account}.socket")
+        _create_transfers(account, recorder.user)
+        _install_units(account_units(account, recorder.user))
+
+
+def refresh_desktop_units() -> None:
+    """Write the desktops' units for the installed listener. Running desktops stay. Raises UnavailableError."""
+    with explain_os_errors(f"cannot read {ACCESS_UNIT}"):
+        text = ACCESS_UNIT.read_text(encoding="utf-8")
+    listener = re.search(r"^ExecStart=:(.+)$(?s:.*)^User=(.+)$", text, re.MULTILINE)
+    if listener is None or (home := service.served_home(ACCESS_UNIT)) is None:
+        raise UnavailableError(f"{ACCESS_UNIT} has been edited: replace it with `sudo lucid-node access on`")
+    program, recorder = Path(shlex.split(listener[1])[0].replace("%%", "%")), listener[2]
+    python = program.with_name("python") if program.name == "lucid-node" else program
+    units = display_units(python, home, recorder)
+    sockets = ACCESS_UNIT.parent.glob("lucid-desktop-*.socket")
+    for account in {path.stem.removeprefix("lucid-desktop-") for path in sockets} - {recorder}:
+        units |= account_units(account, recorder)
+        with suppress(KeyError):  # the account has been deleted
+            _create_transfers(account, recorder)
+    if _ACCOUNT.fullmatch(recorder):
+        units |= account_units(recorder, recorder)
+    _install_units(units)
+
+
+def has_outdated_units(home: Home) -> bool:
+    """Return whether a data directory's service still ends its desktops when it restarts, and bypasses PAM."""
+    is_served = service.served_home(ACCESS_UNIT) == home.path.resolve()
+    return is_served and not ACCESS_UNIT.with_name("lucid-display.socket").exists()
+
+
+def _install_units(units: dict[str, str]) -> None:
+    with explain_os_errors("cannot install the units of the virtual desktops"):
+        for name, text in units.items():
+            durable.replace(ACCESS_UNIT.with_name(name), text.encode(), 0o644)
+        if NEEDRESTART.parent.is_dir():
+            durable.replace(NEEDRESTART, _NO_RESTART.encode(), 0o644)
+    service.run("systemctl", "daemon-reload")
+    service.run("systemctl", "enable", "--now", *(name for name in units if name.endswith(".socket")))
+
+
+def _create_transfers(account: str, recorder: str) -> None:
+    """Create an account's directory for transfers. Raises UnavailableError, or KeyError if there is no such account."""
+    entries = [*(f"user:{pwd.getpwnam(name).pw_uid}:rwx" for name in (account, recorder)), "mask::rwx"]
+    permissions = ",".join([*entries, *(f"default:{entry}" for entry in entries)])
+    lines = [
+        f"d {_TRANSFERS} 0755 root root",
+        f"d {account_transfers(account)} 0770 {recorder} root",
+        f"a {account_transfers(account)} - - - - {permissions}",
+    ]
+    service.run("systemd-tmpfiles", "--create", "-", typed="\n".join([*lines, ""]).encode())
 
 
 def follow_versions(home: Home, versions: Versions) -> None:
@@ -150,11 +279,14 @@ def restart_listener() -> None:
 
 def uninstall() -> bool:
     """Stop and remove all of these units, and return whether there were any. Raises UnavailableError."""
-    units = [path for pattern in (ACCESS, "lucid-desktop-*.s*") for path in ACCESS_UNIT.parent.glob(pattern)]
+    patterns = (ACCESS, "lucid-display*.s*", "lucid-desktop-*.s*")
+    units = [path for pattern in patterns for path in ACCESS_UNIT.parent.glob(pattern)]
     for path in units:
-        if "@" not in path.name:
+        if "@" in path.name:
+            service.run("systemctl", "stop", path.name.replace("@", "@*"))
+        else:
             service.run("systemctl", "disable", "--now", path.name)
-    for path in (*units, SEALED):
+    for path in (*units, SEALED, NEEDRESTART):
         path.unlink(missing_ok=True)
     if units:
         service.run("systemctl", "daemon-reload")

@@ -1,4 +1,4 @@
-"""A throw-away container with systemd as PID 1, in new namespaces and on overlays of /etc and /home.
+"""A throw-away container with systemd as PID 1, in new namespaces and on overlays of /etc, /home and /var/lib.
 
 The host is not modified: writes go to a tmpfs, the cgroup is new, and the network is a private loopback or the
 caller's. journald does not run in the container, so units log to files.
@@ -32,7 +32,7 @@ mount -t cgroup2 none /sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/over /run/systemd /run/units
 [ -z "$1" ] || tar --xattrs --xattrs-include="*" --numeric-owner -xpf "$1" -C /run/over
-for name in etc home var/lib/systemd; do
+for name in etc home var/lib; do
     mkdir -p /run/over/$name /run/work/$name
     mount -t overlay overlay -o lowerdir=/$name,upperdir=/run/over/$name,workdir=/run/work/$name /$name
 done

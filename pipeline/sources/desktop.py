@@ -93,7 +93,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
     if problem := missing_program((command[0], package), ("setpriv", "util-linux")):
         raise NoDisplayError(problem)
     cookie = secrets.token_bytes(16)
-    with tempfile.TemporaryDirectory(prefix="lucid-x-") as folder:
+    with _locked_directory("lucid-x-") as folder:
         door = os.path.join(folder, "door")
         complaints = os.path.join(folder, "complaints")
         _write(door, _entry(b"", cookie).pack())
@@ -125,6 +125,20 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
                 number = await _number(os.path.basename(command[0]), numbers, complaints)
                 with _use_cookie(os.path.join(folder, "keys"), number, cookie):
                     yield f":{number.decode()}"
+
+
+@contextmanager
+def _locked_directory(prefix: str) -> Iterator[str]:
+    """Yield a temporary directory with the lock that keeps systemd-tmpfiles from removing its old files."""
+    import fcntl  # Unix only
+
+    with tempfile.TemporaryDirectory(prefix=prefix) as folder:
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH)
+            yield folder
+        finally:
+            os.close(descriptor)
 
 
 def _unused_display() -> str:
@@ -186,7 +200,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
     """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
     if shutil.which("pulseaudio") is None:
         raise NoSoundError(f"sound on a virtual desktop requires pulseaudio: {install_command('pulseaudio')}")
-    with tempfile.TemporaryDirectory(prefix="lucid-sound-") as folder:
+    with _locked_directory("lucid-sound-") as folder:
         door = os.path.join(folder, "native")
         command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
         command += ["--exit-idle-time=-1", "--use-pid-file=no"]

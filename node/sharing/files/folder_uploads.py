@@ -101,7 +101,7 @@ class FolderUploads:
             while True:
                 candidate = next(candidates)
                 with suppress(FileExistsError):
-                    os.mkdir(candidate, 0o755, dir_fd=parent.descriptor)
+                    os.mkdir(candidate, dir_fd=parent.descriptor)
                     durable.sync(parent.path)
                     return candidate
         finally:

@@ -41,7 +41,7 @@ class PartialUpload:
             return self.path
 
         self._stack = ExitStack()
-        mode = 0o644  # uploads are never executable
+        mode = 0o666  # never executable; the umask or the directory's ACL decides who may write
         self._file: BinaryIO = self._stack.enter_context(durable.new(self.path, mode, size, instead))
 
     def write(self, piece: bytes) -> None:

@@ -1,0 +1,1 @@
+"""How the virtual desktops of devices are started, kept and ended."""
