@@ -25,6 +25,13 @@ class AccessDeviceRow(TypedDict):
     account: str
     sandbox: bool
     session_command: str
+    application: str
+    layout: str
+    storage_bytes: int | None
+    """The sandbox's limit, or None for the default."""
+    owner: bool
+    needs_admission: bool
+    idle_s: int | None
     has_policy: bool
     added: int
     expires: int | None
@@ -63,6 +70,12 @@ def access_overview(home: Home) -> AccessOverview:
             account=device.desktop.account,
             sandbox=device.desktop.is_sandboxed and device.desktop.choice is not DesktopChoice.LOGIN,
             session_command=device.desktop.session,
+            application=device.desktop.application,
+            layout=device.desktop.layout,
+            storage_bytes=device.desktop.storage_bytes,
+            owner=device.is_owner,
+            needs_admission=device.needs_admission,
+            idle_s=device.idle_s,
             has_policy=device.policy is not None,
             added=device.added,
             expires=device.expires,

@@ -37,7 +37,7 @@ ESSENTIAL: Final = frozenset(
     {
         *("start recording", "control recording pause", "control recording resume", "control recording stop"),
         *("delete", "hold", "end job stop", "desk deny", "desk refuse", "desk end", "desk stop", "desk cancel"),
-        *("revoke proof links", "revoke token", "remove account", "revoke device", "turn access off"),
+        *("revoke proof links", "revoke token", "remove account", "revoke device", "revoke grant", "turn access off"),
     }
 )
 """The actions that record, free a full disk, protect a recording or end access. They work without the log."""

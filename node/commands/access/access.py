@@ -14,6 +14,7 @@ _COMMANDS = (
     ("off", "withdraw the address, and end all visits and virtual desktops", "setup"),
     ("add", "add a device and print its link", "setup"),
     ("link", "show a device's link again", "devices"),
+    ("change", "change a device's rights, limits or password, and keep its files", "devices"),
     ("rename", "rename a device", "devices"),
     ("revoke", "remove a device, and end its visit and its virtual desktop", "devices"),
     ("confirm", "let devices that a restore has suspended sign in again", "devices"),
@@ -54,11 +55,11 @@ def define_access(parser: CommandParser) -> None:
     """Define `lucid-node access`."""
     parser.describe(
         not_logged(run_list),
-        "Without a subcommand, shows whether access is on, and lists the devices. A device signs in with its link and "
-        "a second factor. Each visit is recorded as a session, and you get an alert about it.",
+        "Without a subcommand, shows whether access is on, and lists the devices and grants. A device signs in with "
+        "its link and a second factor. Each visit is recorded as a session, and you get an alert about it.",
         examples=["lucid-node access"],
     )
-    parser.add_command("list", "show whether access is on, and list the devices", _define_list)
+    parser.add_command("list", "show whether access is on, and list everyone who can return", _define_list)
     for name, summary, module in _COMMANDS:
         parser.add_command(name, summary, partial(_define, module))
     parser.add_command("serve", "wait for devices in the foreground, as the service does", _define_serve)

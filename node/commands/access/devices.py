@@ -10,6 +10,8 @@ import trio
 from node import value_parsers
 from node.access.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
+from node.access.managing.changes import change_device
+from node.access.managing.grants import given_grants
 from node.access.overview import (
     AccessDeviceRow,
     AccessOverview,
@@ -21,12 +23,14 @@ from node.access.overview import (
 from node.access.promotion import promote_guest
 from node.access.sandbox import desktop_files
 from node.appliance.service import BOOTED
+from node.commands.access.device_options import add_changeable_options, read_device_change
 from node.commands.confirming import add_yes
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.commands.qr import render_qr
-from node.console import Console, format_time, shell_word, span
-from node.exits import DONE, NO, UnavailableError, UsageError
+from node.console import Console, format_time, shell_word, size, span
+from node.exits import DONE, NO, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.sharing.links.link import DeviceLink
 from node.sharing.running_share import RunningShare
 from node.tor.reachability import AddressState
@@ -65,7 +69,7 @@ def describe_suspended(overview: AccessOverview) -> list[str]:
 
 
 def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Print the state and the devices."""
+    """Print the state, and everyone who can return."""
     overview = access_overview(home)
     console.say(describe_state(overview))
     if overview["address"]:
@@ -73,7 +77,16 @@ def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> i
     for row in overview["devices"]:
         console.say("", *_describe_device(row))
     console.say(*describe_suspended(overview))
-    console.result(overview)
+    grants, names = given_grants(home), PeerNames(home.names)
+    for grant in grants:
+        console.say(
+            "",
+            f"{names.title(grant['guest'])}: has a grant",
+            f"  may            {'watch' if grant['watches'] else 'join'} while you share, without an invitation",
+            f"  expires        {format_time(grant['until'])}",
+            f"  revoke with    `lucid-node grants --revoke {grant['number']}`",
+        )
+    console.result({**overview, "grants": grants})
     return DONE
 
 
@@ -83,12 +96,22 @@ def _describe_device(row: AccessDeviceRow) -> list[str]:
     runs = f"as {row['account']}" if row["account"] else "in a sandbox" if row["sandbox"] else "as you"
     virtual = f"virtual, {runs}{', running' * row['desktop_running']}"
     desktop = {"virtual": virtual, "login": "logged-in", "either": f"logged-in, else {virtual}"}[row["desktop"]]
+    optional = {
+        "belongs to": "the owner, and may make a rescue visit" * row["owner"],
+        "starts": row["session_command"],
+        "application": row["application"],
+        "layout": row["layout"],
+        "may store": size(row["storage_bytes"]) if row["storage_bytes"] else "",
+        "admission": "waits until you admit it" * row["needs_admission"],
+        "idle limit": span(1000 * row["idle_s"]) if row["idle_s"] else "",
+        "expires": format_time(row["expires"]) if row["expires"] else "",
+    }
     return [
         f"{row['name']}: {'' if row['state'] is DeviceState.ACTIVE else row['state'].upper() + ', '}{state}",
         f"  signs in with  {_FACTORS[row['factor']]}",
         f"  may use        {', '.join(row['rights']) or 'nothing, only watch'}{'; has a policy' * row['has_policy']}",
         f"  desktop        {desktop}",
-        *([f"  expires        {format_time(row['expires'])}"] if row["expires"] else []),
+        *(f"  {label:<15}{value}" for label, value in optional.items() if value),
     ]
 
 
@@ -132,6 +155,24 @@ def run_link(args: argparse.Namespace, home: Home, console: Console) -> int:
     _warn_if_refused(console, home, [device])
     console.result(link_fields(device, record.link(device)))
     return DONE
+
+
+def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Change a device. Exit with 3 if the listener does not confirm it."""
+    changed = change_device(home, args.name, read_device_change(args))
+    device = changed.device
+    until = f" until {format_time(device.expires)}" if device.expires else ""
+    console.say(
+        f"Changed “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.",
+        "Its link and its files stay. Whatever it has gained applies from its next visit.",
+    )
+    secrets = print_secrets(console, changed)
+    if changed.needs_restart:
+        console.say(f"Its desktop still runs as before: `lucid-node access restart {shell_word(device.name)}` ends it.")
+    console.warn(*filter(None, [separation_warning(device), changed.problem]))
+    _warn_if_refused(console, home, [device])
+    console.result({"name": device.name, "rights": device.rights, "expires": device.expires, **secrets})
+    return UNAVAILABLE if changed.problem else DONE
 
 
 def run_rename(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -233,10 +274,25 @@ def define_link(parser: CommandParser) -> None:
     """Define `lucid-node access link`."""
     parser.describe(
         logged(run_link),
-        "A password or a TOTP secret cannot be shown again: if it is lost, revoke the device and add it again.",
+        "A password or a TOTP secret cannot be shown again: if it is lost, replace it with `access change`.",
         examples=["lucid-node access link laptop"],
     )
     _add_name(parser)
+
+
+def define_change(parser: CommandParser) -> None:
+    """Define `lucid-node access change`."""
+    parser.describe(
+        logged(run_change),
+        "Only what you name changes. A running visit ends if the device loses a permission or gets a new second "
+        "factor. The value `none` removes --start, --app or --layout.",
+        examples=[
+            "lucid-node access change laptop --allow paste --lasts 30d",
+            "lucid-node access change laptop --new-password",
+        ],
+    )
+    _add_name(parser)
+    add_changeable_options(parser, is_new=False)
 
 
 def define_rename(parser: CommandParser) -> None:

@@ -6,15 +6,16 @@ response to the form that asked for it.
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from consensus.ids import NodeId
 from node import value_parsers
 from node.access import actions
-from node.access.devices import AccessDevice, AccessRecord, DesktopChoice, DeviceDesktop, Factor, load_record
+from node.access.devices import AccessDevice, AccessRecord, Factor, load_record
+from node.access.managing.changes import change_device
+from node.access.managing.grants import given_grants, revoke_given_grant
 from node.access.overview import access_overview, client_key_text, saving_command, separation_warning
 from node.access.promotion import promote_guest
 from node.console import shell_word
@@ -29,14 +30,12 @@ from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.errors import forms_on
-from node.web.forms.refusals import about_field
+from node.web.forms.device_forms import parse_field, read_change, read_new_device
 from node.web.pages.policies import policy_names, policy_path
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
-from pipeline.proofs.rights import Right
 
 router: Final = APIRouter(prefix="/access", dependencies=[*OPERATOR, needs(Scope.WATCH), forms_on("/access")])
-_Value = TypeVar("_Value")
 
 
 @router.get("", dependencies=[NOT_LOGGED])
@@ -65,20 +64,33 @@ async def add_device(request: Request, ask: DaemonClientDep, who: Authenticated,
     """Add a device, and show its link and its second factor."""
     wanted = await ask.run_in_thread(_device_request, sent)
     add_log_details(request, rights=" ".join(sorted(wanted.rights)), desktop=sent["desktop"])
+    if wanted.is_owner:
+        add_log_details(request, user="owner")
     await check_totp(request, who, sent)
     added = await ask.run_in_thread(actions.add_device, wanted)
-    secrets = {"password": added.password, "totp_secret": added.totp_secret}
-    secrets["otpauth"] = otpauth(added.device.name, added.totp_secret) if added.totp_secret else ""
-    handout = _handout(added.device, added.link) | secrets
-    return await _page(request, ask, handouts=[handout], warning=separation_warning(added.device))
+    return await _page(request, ask, handouts=[_with_secrets(added)], warning=separation_warning(added.device))
+
+
+@router.post("/change", dependencies=[logs("change device")])
+async def change(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Change a device, and show its second factor if that is new."""
+    wanted = await ask.run_in_thread(read_change, sent, (await _record(ask)).find(sent["name"]))
+    terms = ("user", "factor", "lasts", "no_expiry", "ask", "idle", "storage")
+    add_log_details(
+        request, rights=" ".join(sorted(wanted.allow)), **{name: sent[name] for name in terms if sent[name]}
+    )
+    await check_totp(request, who, sent)
+    changed = await ask.run_in_thread(change_device, sent["name"], wanted)
+    handouts = [_with_secrets(changed)] if wanted.has_factor else []
+    warning = changed.problem or separation_warning(changed.device)
+    return await _page(request, ask, changed=changed, handouts=handouts, warning=warning)
 
 
 @router.post("/link", dependencies=[logs("show device link")])
 async def show_link(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Show a device's link again."""
     await check_totp(request, who, sent)
-    if (record := await ask.run_in_thread(load_record)) is None:
-        raise NotFoundError("unattended access is not set up: add a device first")
+    record = await _record(ask)
     device = record.find(sent["name"])
     return await _page(request, ask, handouts=[_handout(device, record.link(device))])
 
@@ -107,6 +119,13 @@ async def revoke_device(ask: DaemonClientDep, sent: Form) -> Response:
     return see_other("/access?revoked")
 
 
+@router.post("/revoke-grant", dependencies=[logs("revoke grant")])
+async def revoke_grant(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Revoke a guest's grant."""
+    add_log_details(request, node=await ask.run_in_thread(revoke_given_grant, sent["agreement"]))
+    return see_other("/access")
+
+
 _ADDRESS_CHANGES: Final[Mapping[str, Callable[[Home], AccessRecord]]] = {
     "new": partial(actions.change_address, is_new=True),
     "client-auth on": partial(actions.change_address, is_new=False, client_auth=True),
@@ -129,38 +148,29 @@ async def change_address(request: Request, ask: DaemonClientDep, who: Authentica
 @router.post("/promote", dependencies=[logs("promote guest"), forms_on("/remote")])
 async def promote(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Promote a guest of a running session. The link and the password go to the guest alone."""
-    lasts = _parsed("lasts", sent["lasts"], value_parsers.duration)
-    guest = _parsed("node", sent["node"], value_parsers.key)
+    lasts = parse_field(sent, "lasts", value_parsers.duration)
+    guest = parse_field(sent, "node", value_parsers.key)
     await check_totp(request, who, sent)
     added = await promote_guest(ask.home, await RunningShare.find(ask.home, sent["session"]), guest, lasts)
     add_log_details(request, name=added.device.name, rights=" ".join(added.device.rights))
     return await _page(request, ask, promoted=added.device.name, warning=separation_warning(added.device))
 
 
-def _parsed(name: str, text: str, parse: Callable[[str], _Value]) -> _Value:
-    with about_field(name):
-        try:
-            return parse(text)
-        except value_parsers.InvalidValueError as error:
-            raise UsageError(f"{name}: {error}") from error
+async def _record(ask: DaemonClient) -> AccessRecord:
+    if (record := await ask.run_in_thread(load_record)) is None:
+        raise NotFoundError("unattended access is not set up: add a device first")
+    return record
 
 
 def _device_request(home: Home, sent: Mapping[str, str]) -> actions.DeviceRequest:
-    """Return the form's request. It is checked here already, so that a mistake does not use up the TOTP code."""
-    if (choice := DesktopChoice.__members__.get(sent["desktop"].upper())) is None:
-        raise UsageError("the field `desktop` must be one of virtual, login, either")
-    node, account, lasts = (sent[name].strip() for name in ("node", "account", "lasts"))
-    wanted = actions.DeviceRequest(
-        name=sent["name"],
-        totp=sent["factor"] == "totp",
-        node=NodeId(bytes.fromhex(_parsed("node", node, value_parsers.key))) if node else None,
-        rights=frozenset(right for right in Right if sent[f"right {right}"]),
-        desktop=DeviceDesktop(choice, sent["start"].strip(), account, not (sent["no_sandbox"] or account)),
-        policy=read_policy(str(policy_path(home, sent["policy"])), lambda _warning: None) if sent["policy"] else None,
-        lasts=_parsed("lasts", lasts, value_parsers.duration) if lasts else None,
-    )
-    wanted.check(home.path.stat().st_uid)
-    return wanted
+    policy = read_policy(str(policy_path(home, sent["policy"])), lambda _warning: None) if sent["policy"] else None
+    return read_new_device(home, sent, policy)
+
+
+def _with_secrets(added: actions.AddedDevice) -> dict[str, object]:
+    uri = otpauth(added.device.name, added.totp_secret) if added.totp_secret else ""
+    secrets = {"password": added.password, "totp_secret": added.totp_secret, "otpauth": uri}
+    return _handout(added.device, added.link) | secrets
 
 
 def _handout(device: AccessDevice, link: DeviceLink) -> dict[str, object]:
@@ -171,9 +181,10 @@ def _handout(device: AccessDevice, link: DeviceLink) -> dict[str, object]:
 
 async def _page(request: Request, ask: DaemonClient, **shown: object) -> Response:
     """Render the page even if the state cannot be read, because a new password is shown only once."""
-    values: dict[str, object] = {"overview": None, "problem": None, "has_guests": False}
+    values: dict[str, object] = {"overview": None, "grants": [], "problem": None, "has_guests": False}
     try:
         values["overview"] = await ask.run_in_thread(access_overview)
+        values["grants"] = await ask.run_in_thread(given_grants)
         values["has_guests"] = any(desk.get("guests") for desk in (await ask(DESKS))["desks"])
     except CommandError as problem:
         values["problem"] = problem

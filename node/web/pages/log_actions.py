@@ -93,6 +93,7 @@ _SENTENCES: Final = {
     "turn access on": (_("{who} turned unattended access on"), _("turn unattended access on")),
     "turn access off": (_("{who} turned unattended access off"), _("turn unattended access off")),
     "add device, promote guest": (_("{who} added the device “{name}”"), _("add a device")),
+    "change device": (_("{who} changed the device “{name}”"), _("change a device")),
     "revoke device": (_("{who} revoked the device “{name}”"), _("revoke a device")),
     "device visit": (_("{who} visited in {session}"), _("visit this computer")),
     "download log": (_("{who} downloaded the log"), _("download the log")),
