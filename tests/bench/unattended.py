@@ -21,7 +21,7 @@ from node.access.overview import access_overview
 from node.access.sandbox import prepare_transfers
 from node.home.data_directory import Home
 from node.sessions.recording.pause_control import screen_recorders
-from node.sharing.host.virtual_desktop import BACKGROUND
+from node.sharing.workspace.root_window import BACKGROUND
 from node.testbed.cli_runner import command, run_command
 from pipeline.child import child
 from tests.bench.browser_guest import SCREEN, PageGuest, TorBrowser

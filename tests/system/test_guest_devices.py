@@ -2,14 +2,14 @@
 
 import io
 import time
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
 from PIL import Image
 from Xlib import XK
 
-from node.sharing.host.virtual_desktop import TERMINALS
+from node.sharing.workspace.root_window import paint
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.monitors import Monitor
@@ -235,8 +235,10 @@ async def test_phone(tmp_path):
 
 async def test_copy_keys_type_nothing_in_the_terminal_of_a_fresh_desktop(tmp_path):
     typed = tmp_path / "typed"
-    terminal = ["openbox", "--startup", f"{TERMINALS[0]} -e sh -c 'cat > {typed}'"]
-    async with virtual_display(640, 360) as display, child(["env", f"DISPLAY={display}", *terminal]):
+    terminal = ["openbox", "--startup", f"xterm -e sh -c 'cat > {typed}'"]
+    async with virtual_display(640, 360) as display, AsyncExitStack() as stack:
+        paint(display)
+        await stack.enter_async_context(child(["env", f"DISPLAY={display}", *terminal]))
         await awaited("the terminal", typed.exists)
         set_key_repeat(display, is_on=False)
         await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "xterm", "windowfocus", "--sync")

@@ -1,4 +1,4 @@
-"""A fresh desktop for guests: a window manager and a terminal on an empty display, in a sandbox.
+"""A fresh desktop for guests: a window manager, a panel and a terminal on an empty display, in a sandbox.
 
     X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
 
@@ -10,6 +10,7 @@ and can access the owner's files, but `sudo` does not work. The control sockets 
 
 import os
 import shutil
+import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
@@ -18,32 +19,24 @@ from typing import Final
 
 import trio
 from Xlib import X
+from Xlib.error import BadWindow
 from Xlib.protocol.event import ClientMessage
 
 from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
-from pipeline.child import child
+from node.sharing.workspace.restarts import keep_running
+from node.sharing.workspace.root_window import paint
+from node.sharing.workspace.session_script import SESSION_SCRIPT, settings_arguments
+from pipeline.child import Child, child
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import install_command
 
 MANAGERS: Final = ("openbox", "x-window-manager")
-_XTERM_KEYS: Final = (
-    r"XTerm*VT100.translations: #override Ctrl Shift <Key>V: insert-selection(CLIPBOARD)"
-    # Selecting has already copied. These keys would interrupt the program or type an escape sequence.
-    r"\n Ctrl Shift <Key>C: ignore()\n Ctrl <Key>Insert: ignore()"
-)
-TERMINALS: Final = (
-    # By default xterm uses the primary selection, which guests can neither fill nor read.
-    f"xterm -fa Monospace -fs 11 -xrm 'XTerm*selectToClipboard: true' -xrm '{_XTERM_KEYS}'",
-    "x-terminal-emulator",
-)
-BACKGROUND: Final = 0x2F4F6F
-"""The colour of the empty desktop. A black one would be taken for a screen that is switched off."""
-HINT: Final = "Click the right mouse button to open a terminal or another program."
+TERMINALS: Final = ("xterm", "x-terminal-emulator")
 OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
 RUNTIME: Final = "/run/user"
 FORBIDDEN: Final = (
@@ -66,19 +59,6 @@ _SUBREAPER: Final = (
 )
 ADOPT_ORPHANS: Final = (sys.executable, "-I", "-c", _SUBREAPER)
 """Runs a command with PR_SET_CHILD_SUBREAPER, so that it stays the ancestor of every program that it starts."""
-_DESKTOP: Final = """
-while kill -0 "$PPID" 2>/dev/null; do
-    case $1 in
-        "") sh -c "$2" ;;
-        openbox) openbox --startup "$2" ;;
-        *) (sleep 2; eval "$2") & "$1" ;;
-    esac
-    sleep 1
-done"""
-"""The session's script. Windows created while a window manager is starting are never shown; openbox runs its startup
-command once it is ready. Choosing "Exit" in its menu restarts it, because only the owner may end the session.
-It stops once its parent is gone, because without a sandbox nothing else would end it.
-"""
 
 
 def session_command(*, is_marked: bool, own: str = "") -> list[str]:
@@ -88,7 +68,7 @@ def session_command(*, is_marked: bool, own: str = "") -> list[str]:
     refuse the programs of a session that `is_marked`.
     """
     bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
-    shell = [*bus, "sh", "-c", _DESKTOP, FRESH_DESKTOP if is_marked else "sh"]
+    shell = [*bus, "sh", "-c", SESSION_SCRIPT, FRESH_DESKTOP if is_marked else "sh"]
     if own:
         return [*shell, "", own]
     manager, terminal = (
@@ -98,7 +78,7 @@ def session_command(*, is_marked: bool, own: str = "") -> list[str]:
         raise UnavailableError(
             f"a fresh desktop needs a window manager and a terminal: {install_command('openbox xterm')}"
         )
-    return [*shell, manager, terminal]
+    return [*shell, manager, terminal, *settings_arguments(terminal)]
 
 
 @asynccontextmanager
@@ -117,7 +97,7 @@ async def fresh_desktop(
     UnavailableError or NoDisplayError.
     """
     session = session_command(is_marked=sandboxed)
-    wall = await _choose_sandbox(home, warn, is_wanted=sandboxed)
+    wall = await choose_sandbox(home, warn, is_wanted=sandboxed)
     if trace is not None and not (wall and await can_sandbox([*trace.command(), *wall])):
         warn(NOT_TRACED)
         trace = None
@@ -125,8 +105,20 @@ async def fresh_desktop(
     begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
     await trio.to_thread.run_sync(paint, display)
     session = [*(wall or ADOPT_ORPHANS), *session]
-    running = child([*begin, *session]) if trace is None else _traced([*begin, *trace.command(), *session], trace)
-    async with running, bare_nursery() as nursery:
+
+    async def run(output: int) -> int:
+        if trace is None:
+            running = child([*begin, *session], stdout=output, stderr=output)
+        else:
+            running = traced([*begin, *trace.command(), *session], trace, output)
+        async with running as process:
+            return await process.wait()
+
+    async def report(reason: str) -> None:
+        warn(f"The desktop could not start, and will be tried again: {reason}")
+
+    async with bare_nursery() as nursery:
+        nursery.start_soon(keep_running, display, run, report)
         if maximised:
             nursery.start_soon(maximise_terminal, display)
         yield trace
@@ -134,18 +126,18 @@ async def fresh_desktop(
 
 
 @asynccontextmanager
-async def _traced(command: Sequence[str], trace: DesktopTrace) -> AsyncIterator[None]:
+async def traced(command: Sequence[str], trace: DesktopTrace, stdout: int = subprocess.DEVNULL) -> AsyncIterator[Child]:
     """Run a command whose standard error is a trace, and read that until the context exits."""
     reading, writing = os.pipe()
     async with AsyncExitStack() as stack:
         pipe = await stack.enter_async_context(trio.lowlevel.FdStream(reading))
         try:
-            await stack.enter_async_context(child(command, stderr=writing))
+            process = await stack.enter_async_context(child(command, stdout=stdout, stderr=writing))
         finally:
             os.close(writing)
         async with bare_nursery() as nursery:
             nursery.start_soon(trace.read, pipe)
-            yield
+            yield process
             nursery.cancel_scope.cancel()
 
 
@@ -157,38 +149,27 @@ async def maximise_terminal(display: str) -> None:
 
 
 def _maximise_first_window(display: str) -> bool:
-    """Ask the window manager to maximise its first window, and return whether there is one. Source: EWMH."""
+    """Ask the window manager to maximise the first window besides the panel, and return whether there is one."""
     with closing(open_display(display)) as connection, XErrorTranslator(display):
         root, atom = connection.screen().root, connection.intern_atom
-        windows = root.get_full_property(atom("_NET_CLIENT_LIST"), X.AnyPropertyType)
-        if windows is None or not windows.value:
+        listed = root.get_full_property(atom("_NET_CLIENT_LIST"), X.AnyPropertyType)
+        if listed is None:
+            return False
+        windows = [connection.create_resource_object("window", window) for window in listed.value]
+        try:
+            terminal = next(window for window in windows if "tint2" not in (window.get_wm_class() or ()))
+        except (StopIteration, BadWindow):  # the panel replaces its window whenever the display changes size
             return False
         states = [atom("_NET_WM_STATE_MAXIMIZED_HORZ"), atom("_NET_WM_STATE_MAXIMIZED_VERT")]
         request = ClientMessage(
-            window=windows.value[0], client_type=atom("_NET_WM_STATE"), data=(32, [_ADD_STATE, *states, 0, 0])
+            window=terminal, client_type=atom("_NET_WM_STATE"), data=(32, [_ADD_STATE, *states, 0, 0])
         )
         root.send_event(request, event_mask=X.SubstructureRedirectMask | X.SubstructureNotifyMask)
         connection.sync()
         return True
 
 
-def paint(display: str) -> None:
-    """Paint the empty desktop, with a hint for a guest who has closed the last window."""
-    with closing(open_display(display)) as connection:
-        screen = connection.screen()
-        width, height = screen.width_in_pixels, screen.height_in_pixels
-        picture = screen.root.create_pixmap(width, height, screen.root_depth)
-        picture.fill_rectangle(picture.create_gc(foreground=BACKGROUND), 0, 0, width, height)
-        pen = picture.create_gc(foreground=screen.white_pixel)
-        if font := connection.open_font("10x20"):  # otherwise the server's small built-in font is used
-            pen.change(font=font)
-        picture.draw_text(pen, 24, 40, HINT)
-        screen.root.change_attributes(background_pixmap=picture)
-        screen.root.clear_area()
-        connection.sync()
-
-
-async def _choose_sandbox(home: Path, warn: Callable[[str], None], *, is_wanted: bool) -> list[str]:
+async def choose_sandbox(home: Path, warn: Callable[[str], None], *, is_wanted: bool) -> list[str]:
     """Return the command prefix for the sandbox. If there is none, warn and return an empty one."""
     if not is_wanted:
         warn(NO_SANDBOX)

@@ -4,12 +4,10 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
-from Xlib import X
 
 from node.control.client import ask
 from node.control.server import FROM_GUEST, ControlServer
@@ -19,7 +17,6 @@ from node.sharing.host import virtual_desktop
 from node.sharing.host.virtual_desktop import fresh_desktop
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
 
@@ -70,7 +67,7 @@ async def test_guest_programs_are_sandboxed_and_die_with_the_owner(walls: None, 
                     output += await _next(heard)
             files, processes = map(int, output.split()[:2])
             assert files == 0
-            assert processes < 20, "those of the whole machine"
+            assert processes < 24, "those of the whole machine"
             assert output.split()[3] == b"desk", "a sound card of its own"
             owner.signal(signal.SIGKILL)
             with within(lambda: "a program that a guest left behind still runs"):
@@ -140,9 +137,6 @@ async def test_guest_cannot_reach_control_sockets_unless_the_owner_chose_that(
         async with fresh_desktop(display, home, warnings.append, sandboxed=case != "no sandbox"):
             said = await awaited("the caller's outcome", lambda: outcome.exists() and outcome.read_text())
             assert await trio.to_thread.run_sync(ask, other, "call") == {"answer": "obeyed"}
-            with closing(open_display(display)) as connection:
-                pixels = connection.screen().root.get_image(0, 20, 640, 30, X.ZPixmap, 0xFFFFFF).data
-            assert b"\xff\xff\xff" in pixels, "an empty desktop shows a hint"
         nursery.cancel_scope.cancel()
     assert said.split("\n") == ["0" if case == "sandbox" else "1", "obeyed" if case == "no sandbox" else FROM_GUEST]
     assert len(warnings) == (case != "sandbox")
