@@ -19,10 +19,10 @@ with permanent_imports():
     from consensus.ids import NodeId, SessionId
     from consensus.records import unpack
     from node.access.children import Fields, ParentChannel, run_child
+    from node.access.desktops.accounts import transfer_directory
     from node.access.devices import AccessDevice, Factor
     from node.access.login_desktop import SESSION_VARIABLES
     from node.access.reports import unlocked_alert
-    from node.access.sandbox import prepare_transfers
     from node.access.visiting.endings import DECLINED, INTERRUPTED
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
     from node.access.visiting.screen_lock import lock_again
@@ -166,7 +166,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         admit="ask" if device.needs_admission else "auto",
         audit_programs=home.config().audit,
         policy=device.policy,
-        files=prepare_transfers(home, device.id) if is_virtual and device.desktop.is_sandboxed else None,
+        files=transfer_directory(home, device) if is_virtual else None,
         sound="off" if is_virtual else "desktop" if Right.SOUND in rights else None,
         indicator=not is_virtual,
     )

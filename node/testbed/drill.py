@@ -72,7 +72,7 @@ head -c "$2" /dev/urandom >{SAMPLE}
 chown -R {USER}:{USER} {DISK}
 """
 _OVER_USR: Final = """
-for place in usr var/lib/dpkg opt; do
+for place in usr opt; do
     mkdir -p /run/over/$place /run/work/$place
     mount -t overlay overlay -o lowerdir=/$place,upperdir=/run/over/$place,workdir=/run/work/$place /$place
 done

@@ -5,6 +5,7 @@ on `{"end": ""}`, and closes the connection once its programs have gone. Desktop
 must understand this exchange.
 """
 
+import json
 import os
 import signal
 import socket
@@ -62,14 +63,18 @@ def connect_desktop(home: Home, device: str) -> socket.socket | None:
     return None
 
 
-def end_desktop(home: Home, device: str) -> bool:
-    """End a device's desktop and all of its programs, and return whether it was running. Blocks. Raises OSError."""
+def end_desktop(home: Home, device: str, *, unless_attended: bool = False) -> bool:
+    """End a device's desktop and all of its programs, and return whether it was running. Blocks. Raises OSError.
+
+    `unless_attended` spares it while a listener is connected, which may be stopping and still sealing a visit.
+    """
     if (sock := connect_desktop(home, device)) is not None:
-        with sock, suppress(ConnectionError):
+        with sock, sock.makefile("rb") as replies, suppress(ConnectionError):
             try:
+                if unless_attended and "attended" in json.loads(replies.readline() or "{}"):
+                    return True
                 sock.sendall(b'{"end": ""}\n')
-                while sock.recv(4096):
-                    pass
+                replies.read()
             except TimeoutError:
                 if pid := peer_pid(sock):  # 0 stands for a process in another PID namespace
                     os.kill(pid, signal.SIGKILL)
@@ -85,7 +90,7 @@ def apply_withdrawal(home: Home) -> None:
         with explain_os_errors("a virtual desktop cannot be ended"):
             for device in started_desktops(home):
                 if is_withdrawn(home, device):
-                    end_desktop(home, device)
+                    end_desktop(home, device, unless_attended=True)
 
 
 def is_withdrawn(home: Home, device: str) -> bool:

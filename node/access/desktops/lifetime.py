@@ -106,8 +106,9 @@ class DesktopLifetime:
             nursery.start_soon(self._serve_channel, channel, description)
 
     async def _serve_channel(self, channel: ParentChannel, description: Fields) -> None:
+        others = {"attended": ""} if self._channels else {}
         self._channels.add(channel)
-        await channel.send(**description)
+        await channel.send(**description, **others)
         while (message := await channel.receive()) is not None:
             if "end" in message:
                 self.end()
