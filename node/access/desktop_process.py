@@ -6,10 +6,12 @@ This process outlives updates of the package, so it must import everything when 
 
 import os
 import pwd
+import select
 import signal
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator
+from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,6 +24,7 @@ with permanent_imports():
     from consensus.records import unpack
     from node.access.children import Fields, ParentChannel, run_child
     from node.access.desktops.accounts import login_refusal, run_in_login
+    from node.access.desktops.failed_start import keep_session
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
     from node.access.desktops.processes import owning_descendants
     from node.access.devices import DeviceDesktop
@@ -35,12 +38,13 @@ with permanent_imports():
     from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
+    from node.sharing.workspace.restarts import RunSession
+    from node.sharing.workspace.root_window import paint
     from pipeline.child import child
     from pipeline.clock import wall_ms
     from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 
-RESTART_S: Final = 1.0
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
 
 
@@ -68,9 +72,11 @@ async def _show(
     """Run the display and its session until the desktop must end."""
     async with resizable_display(*FRESH_SIZE, lambda _warning: None) as resizer, bare_nursery() as nursery:
         display = resizer.display
-        await trio.to_thread.run_sync(virtual_desktop.paint, display)
+        await trio.to_thread.run_sync(paint, display)
         nursery.start_soon(_end_with_display, display, lifetime)
-        nursery.start_soon(_restart, await _session(home, order, desktop, display))
+        run = await _session(home, order, desktop, display)
+        default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
+        nursery.start_soon(keep_session, home, order["device"], display, run, default)
         if not desktop.session:
             nursery.start_soon(virtual_desktop.maximise_terminal, display)
         variables = {"DISPLAY": display, "XAUTHORITY": authority()}
@@ -95,7 +101,7 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
     lifetime.end()
 
 
-async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> Callable[[], Awaitable[None]]:
+async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> RunSession:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
     session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
     if account := await _login_account(desktop):
@@ -121,20 +127,20 @@ async def _login_account(desktop: DeviceDesktop) -> str:
     return "" if await login_refusal(owner) else owner
 
 
-async def _restart(run: Callable[[], Awaitable[None]]) -> None:
-    while True:
-        await run()
-        await trio.sleep(RESTART_S)
+async def _run(command: list[str], output: int) -> int:
+    async with child(command, stdout=output, stderr=output) as session:
+        return await session.wait()
 
 
-async def _run(command: list[str]) -> None:
-    async with child(command) as session:
-        await session.wait()
-
-
-async def _run_as(account: str, display: str, session: list[str]) -> None:
-    with suppress(OSError):  # the socket is being installed again
-        await run_in_login(account, display, Path(authority()), session)
+async def _run_as(account: str, display: str, session: list[str], output: int) -> int:
+    try:
+        status, text = await run_in_login(account, display, Path(authority()), session)
+    except OSError:  # the socket is being installed again
+        status, text = None, ""
+    if status is None:
+        status, text = 1, await login_refusal(account) or text or "the system has ended its login session"
+    os.write(output, text.encode()[-select.PIPE_BUF :])  # more could block
+    return status
 
 
 if __name__ == "__main__":

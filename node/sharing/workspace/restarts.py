@@ -26,11 +26,14 @@ RunSession = Callable[[int], Awaitable[int]]
 
 
 async def keep_running(
-    display: str, run: RunSession, report: Callable[[str], Awaitable[None]], repair: RunSession | None = None
+    display: str,
+    run: RunSession,
+    report: Callable[[str], Awaitable[None]],
+    repair: Callable[[], Awaitable[RunSession | None]] | None = None,
 ) -> None:
     """Run a session until cancelled. The guest sees each failure, and the first of a series goes to `report`.
 
-    After a failure the guest may choose the session `repair`, if there is one.
+    After a failure the guest may choose the session that `repair` returns, if any.
     """
     delays = RetryDelays(*RETRY_S)
     is_reported = False
@@ -45,10 +48,10 @@ async def keep_running(
             is_reported = True
         notice = [f"The desktop could not start: its command {ending}.", "", *output, ""]
         notice.append("It will be tried again later. Click to try now.")
-        if repair:
+        if repair and await repair():
             notice.append("Right-click to get the default desktop with a terminal.")
         button = await _wait(display, notice, delays.next(restart=is_new))
-        chosen = repair if repair and button == RIGHT_BUTTON else run
+        chosen = (await repair() if repair and button == RIGHT_BUTTON else None) or run
 
 
 async def _wait(display: str, notice: list[str], delay: float) -> int | None:
