@@ -110,6 +110,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/input/xkb.py",
         "node/sharing/host/rdp_host.py",
         "node/sharing/host/virtual_desktop.py",
+        "node/sharing/workspace/root_window.py",
         "node/sharing/input/wayland_input.py",
     ),
     "jeepney": (

@@ -23,7 +23,7 @@ PROGRESS: Final = "/var/lib/lucid-setup"
 DESKTOP_USER: Final = "lucid-desktop"
 """The account of the virtual desktop. Ubuntu forbids the sandbox's namespaces, and USER has no network but Tor."""
 _DESKTOP_PACKAGES: Final = (
-    " xvfb openbox xterm dbus-daemon fonts-dejavu-core ffmpeg libpangocairo-1.0-0 libpulse0 libxkbcommon0"
+    " xvfb openbox xterm tint2 jgmenu dbus-daemon fonts-dejavu-core ffmpeg libpangocairo-1.0-0 libpulse0 libxkbcommon0"
 )
 
 _START: Final = """\
