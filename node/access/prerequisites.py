@@ -6,17 +6,24 @@ import shutil
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.appliance.access_units import account_socket
 from node.exits import UnavailableError
+from node.sharing.application.command import check_application
+from node.sharing.application.layout import check_layout
 from node.sharing.host.virtual_desktop import session_command
 from pipeline.system_packages import install_command
 
 
 def check_programs(desktop: DeviceDesktop) -> None:
-    """Raise UnavailableError if a program is missing."""
+    """Raise UnavailableError if a program is missing, and UsageError for an invalid application or layout."""
     if desktop.choice is DesktopChoice.LOGIN:
         return
     needed = {"Xvfb": "xvfb"} | ({"bwrap": "bubblewrap"} if desktop.is_sandboxed else {})
     if missing := [package for program, package in needed.items() if shutil.which(program) is None]:
         raise UnavailableError(f"a virtual desktop needs more packages: {install_command(' '.join(missing))}")
+    if desktop.layout:
+        check_layout(desktop.layout)
+    if desktop.application:
+        check_application(desktop.application)
+        return
     session_command(is_marked=True, own=desktop.session)
     program = next((word for word in shlex.split(desktop.session) if "=" not in word), None)
     if program and shutil.which(program) is None:

@@ -19,7 +19,8 @@ from node.exits import UnavailableError, error_from_json
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
 
-_VARIABLES: Final = ("DISPLAY", "XAUTHORITY")
+_VARIABLES: Final = ("DISPLAY", "XAUTHORITY", "application")
+"""`application` is the socket on which a desktop with one application offers to run it."""
 
 
 @dataclass(slots=True)
@@ -156,7 +157,7 @@ def _opened(reply: Fields) -> tuple[Fields, Millis]:
     if "DISPLAY" not in reply:
         failure = {"error": "the virtual desktop has ended while it was starting", **reply}
         raise error_from_json(failure, UnavailableError)
-    return {name: reply[name] for name in _VARIABLES}, Millis(int(reply["since"]))
+    return {name: reply[name] for name in _VARIABLES if name in reply}, Millis(int(reply["since"]))
 
 
 async def _end_through(channel: ParentChannel) -> None:

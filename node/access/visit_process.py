@@ -9,6 +9,7 @@ import getpass
 import signal
 import socket
 from collections.abc import AsyncIterator
+from functools import partial
 from textwrap import shorten
 
 from node.runtime.startup import permanent_imports
@@ -36,6 +37,9 @@ with permanent_imports():
     from node.net.nursery import bare_nursery
     from node.sessions.local import LocalSessions
     from node.sessions.recording.recorder import Recorder
+    from node.sharing.application.command import application_name
+    from node.sharing.application.runs import request_run
+    from node.sharing.application.supervision import SoleApplication
     from node.sharing.host.command_log import log_host_command
     from node.sharing.host.desktop import SharedDesktop
     from node.sharing.host.device_visit import DeviceVisit
@@ -59,6 +63,7 @@ class _VisitObserver(ShareObserver):
         self._order = order
         self._locker = order.get("locker", "")
         self._rescue = rescue
+        self._has_application_failed = False
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
         self.stop = trio.Event()
@@ -69,6 +74,12 @@ class _VisitObserver(ShareObserver):
     def on_low_space(self, message: str) -> None:
         self.warn(message)
         queue_alert(self._home, Alert("VisitSpaceLow", f"visits are refused once they cannot be recorded. {message}"))
+
+    def on_application_failed(self, message: str) -> None:
+        self.warn(message)
+        if not self._has_application_failed:  # the guest decides how often it fails
+            self._has_application_failed = True
+            queue_alert(self._home, Alert("ApplicationFailed", f"in a visit of “{self._device.name}”, {message}"))
 
     def on_start(self, session: SessionId) -> None:  # noqa: ARG002
         self._opened.set()
@@ -146,10 +157,18 @@ def _notices(home: Home, device: AccessDevice, order: Fields, rescue: str) -> li
 
 def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
     signed_in = f"unattended visit of the device “{device.name}”, which signed in with {_FACTORS[device.factor]}"
-    if "since" not in order:
+    if "since" not in order or device.desktop.application:
         return (signed_in,)
     started = format_time(int(order["since"]))
     return signed_in, f"this virtual desktop has run since {started}, and is recorded only during visits"
+
+
+def _application(device: AccessDevice, order: Fields) -> SoleApplication | None:
+    desktop = device.desktop
+    if not desktop.application:
+        return None
+    run = partial(request_run, order["application"])
+    return SoleApplication(application_name(desktop.application), order["DISPLAY"], run, desktop.layout)
 
 
 async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
@@ -180,6 +199,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         _notes(device, order) + ((f"this is a rescue visit, because {rescue}",) if rescue else ()),
         is_virtual,
         int(order["gateway"]),
+        application=_application(device, order),
         is_rescue=bool(rescue),
         account=device.desktop.account if is_virtual else "",
     )

@@ -4,7 +4,7 @@ import secrets
 import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from math import inf
 from typing import Final
@@ -243,10 +243,13 @@ class Visits:
         ):
             visit.port, fd = listening.getsockname()[1], listening.fileno()
             # The process loads its code while the desktop starts.
-            async with start_child("node.access.visit_process", self._home, [fd, keys]) as channel:
+            async with (
+                AsyncExitStack() as stack,
+                start_child("node.access.visit_process", self._home, [fd, keys]) as channel,
+            ):
                 listening.close()
                 with trio.move_on_after(START_S) as starting:
-                    order = login or await self._virtual_desktop(visit.device)
+                    order = login or await self._virtual_desktop(visit.device, stack)
                     if visit.ending:
                         return
                     await channel.send(
@@ -266,9 +269,14 @@ class Visits:
                     raise _NoDesktopError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)
 
-    async def _virtual_desktop(self, device: AccessDevice) -> Fields:
+    async def _virtual_desktop(self, device: AccessDevice, stack: AsyncExitStack) -> Fields:
+        """Open a device's desktop. One with a single application ends when `stack` closes."""
         try:
-            variables, since = await self._desktops.open(device)
+            if device.desktop.application:
+                await self._desktops.close(device.id)  # a whole desktop from before the device was changed
+                variables, since = await stack.enter_async_context(self._desktops.temporary(device.id, device.desktop))
+            else:
+                variables, since = await self._desktops.open(device)
         except CommandError as error:
             raise _NoDesktopError(str(error)) from error
         return variables | {"since": str(since)}

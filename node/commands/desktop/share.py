@@ -35,7 +35,7 @@ def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
         "allow": tuple(map(Right, args.allow or ())),
         "admit": args.admit or ("ask" if is_attended else "auto"),
         # Without a terminal, nothing else shows that the owner's screen is being recorded.
-        "indicator": args.indicator or (args.detach and not (args.fresh or args.rdp)),
+        "indicator": args.indicator or (args.detach and not (args.fresh or args.rdp or args.app)),
         "files": Path(args.files) if args.files else None,
     }
     request = ShareRequest(**options).resolve(home)
@@ -107,6 +107,12 @@ def define_share(parser: CommandParser) -> None:
         help="share a new virtual desktop that ends with the session, instead of your own "
         "(default size: that of the guest's window)",
     )
+    parser.add_argument(
+        "--app", metavar="COMMAND", help="share a new virtual desktop with this application and nothing else"
+    )
+    parser.add_argument(
+        "--layout", metavar="NAME", help="give that desktop a fixed keyboard layout, such as de, as an RDP client needs"
+    )
     parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
     parser.add_argument(
         "--no-sandbox",
@@ -170,6 +176,6 @@ def define_share(parser: CommandParser) -> None:
     parser.add_argument(
         "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
     )
-    parser.keep_abbreviations("--invitation-lasts")
+    parser.keep_abbreviations("--invitation-lasts", "--link")
     add_portal_options(parser)
     parser.set_defaults(copy_link=False)  # a terminal shows the link

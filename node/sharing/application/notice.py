@@ -11,9 +11,9 @@ from typing import Any, Final
 import trio
 from Xlib import XK, X
 
-from node.sharing.host.virtual_desktop import BACKGROUND
 from node.sharing.indicator.canvas import Box, Canvas, Label, Shape
 from node.sharing.indicator.window import paint
+from node.sharing.workspace.root_window import BACKGROUND
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 
@@ -26,13 +26,10 @@ _WHITE: Final = 0xFFFFFF
 _WINDOWS: Final = "_NET_CLIENT_LIST"
 
 
-def clear_desktop(display: str) -> None:
-    """Colour the empty desktop, and forget the windows of an earlier run. Blocks. Raises NoDisplayError."""
+def forget_windows(display: str) -> None:
+    """Remove the list of windows that a killed window manager leaves. Blocks. Raises NoDisplayError."""
     with XErrorTranslator(display), closing(open_display(display)) as connection:
-        root = connection.screen().root
-        root.change_attributes(background_pixel=BACKGROUND)
-        root.clear_area()
-        root.delete_property(connection.get_atom(_WINDOWS))
+        connection.screen().root.delete_property(connection.get_atom(_WINDOWS))
         connection.sync()
 
 

@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from node.net.nursery import bare_nursery
-from node.sharing.application.notice import POLL_S, clear_desktop, offer_restart, show_until_window
+from node.sharing.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
 from node.sharing.host.desktop import SharedDesktop
 from pipeline.sources.x11.display import NoDisplayError
 
@@ -27,6 +27,8 @@ class SoleApplication:
     display: str
     run: Callable[[], Awaitable[int]]
     """Runs it until it ends or is cancelled, and returns its exit status."""
+    layout: str = ""
+    """The desktop's keyboard layout, if that is fixed."""
 
     @property
     def note(self) -> str:
@@ -49,7 +51,7 @@ async def supervise(application: SoleApplication, desktop: SharedDesktop, on_fai
             if status:
                 on_failure(outcome)
             await offer_restart(application.display, outcome)
-            await trio.to_thread.run_sync(clear_desktop, application.display)
+            await trio.to_thread.run_sync(forget_windows, application.display)
 
 
 async def _run_once(application: SoleApplication, desktop: SharedDesktop) -> int | None:

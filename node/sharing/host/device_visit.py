@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 import trio
 
 from consensus.ids import NodeId
+from node.sharing.application.supervision import SoleApplication
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +24,7 @@ class DeviceVisit:
     """Whether the display is the device's own, which follows its window's size and has no owner to show anything to."""
     gateway_port: int
     """The loopback port of that process, to which temporary addresses lead."""
+    application: SoleApplication | None = None
     is_rescue: bool = False
     account: str = ""
     """The other user who runs the desktop's programs, if any."""

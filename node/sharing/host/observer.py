@@ -51,6 +51,10 @@ class ShareObserver(RecordObserver):
     def on_event(self, kind: str, fields: Mapping[str, object]) -> None:
         """Receive an entry of the audit trail about guests or their rights."""
 
+    def on_application_failed(self, message: str) -> None:
+        """Learn that the desktop's only application has exited with an error."""
+        self.warn(message)
+
     def on_command(self, session: SessionId, command: HostCommand, has_succeeded: bool) -> None:
         """Receive a command of the owner that changes access, unless the web UI or the API has sent and logged it."""
 

@@ -1,6 +1,6 @@
 """What to share, and the conflicts between those choices, the policy and the settings."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Self
 
@@ -10,6 +10,8 @@ from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.request_fields import check_choices, check_field, check_type
 from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
+from node.sharing.application.command import check_application
+from node.sharing.application.layout import check_layout
 from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
@@ -63,11 +65,15 @@ class ShareRequest:
     """If the owner's own desktop is shared by link, put the link on its clipboard, and say so on the indicator."""
     choose_again: bool = False
     """Ignore the consent that GNOME or KDE Plasma has remembered."""
+    app: str | None = field(default=None, repr=False)
+    """Share a new virtual desktop that shows only the application which this shell command starts."""
+    layout: str | None = None
+    """The fixed XKB keyboard layout of that desktop. By default, any character can be typed."""
 
     @property
     def is_virtual(self) -> bool:
         """Whether guests get a new desktop instead of the owner's."""
-        return bool(self.fresh or self.rdp)
+        return bool(self.fresh or self.rdp or self.app)
 
     def resolve(self, home: Home) -> Self:
         """Fill in the display, the frame rate and the kind of invitation. Raises UsageError or UnavailableError.
@@ -77,6 +83,7 @@ class ShareRequest:
         config, policy = home.config(), self.policy or UNRESTRICTED
         check_type("policy", policy, Policy)
         self._check_values()
+        self._check_application()
         self._check_source(policy)
         self._check_rights(policy)
         self._check_audit(policy, has_audit=config.audit)
@@ -99,9 +106,17 @@ class ShareRequest:
         check_choices("allow", self.allow, [*Right])
         check_choices("admit", [self.admit], ADMISSIONS)
 
+    def _check_application(self) -> None:
+        if self.layout is not None and self.app is None:
+            raise UsageError("only a desktop with one application has a fixed layout: add --app, or leave --layout out")
+        if self.app is not None and self.rdp:
+            raise UsageError("a desktop with one application accepts no RDP clients: leave --app or --rdp out")
+        check_field("app", self.app, str, check_application)
+        check_field("layout", self.layout, str, check_layout)
+
     def _check_source(self, policy: Policy) -> None:
         if self.display and self.is_virtual:
-            option = "--rdp" if self.rdp else "--fresh"
+            option = "--rdp" if self.rdp else "--app" if self.app else "--fresh"
             raise UsageError(f"{option} always shares a new virtual desktop: leave --display out")
         if self.rdp and isinstance(self.fresh, tuple):
             raise UsageError(

@@ -20,6 +20,7 @@ from node.home.data_directory import Home, display, downloads
 from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recording.recorder import Recorder
+from node.sharing.application.supervision import SoleApplication, supervise
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.circuits.addresses import TemporaryAddresses
 from node.sharing.connections.entrance import Entrance, serve_guest
@@ -67,6 +68,7 @@ class SharedDisplay:
     rdp: RdpServer | None = None
     resizer: DisplayResizer | None = None
     trace: DesktopTrace | None = None
+    application: SoleApplication | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,11 +186,12 @@ class SharingHost:
                 self._allow_initial_rights()
                 self._addresses, web_address = await trio.to_thread.run_sync(self._ask_addresses)
                 async with trio.open_nursery() as nursery:
+                    await self._store_notes()
                     await self._start_services(nursery)
                     offer = self._create_offer()
                     await self._take_display(nursery, offer)
                     if context.device:
-                        await self._expect_device(context.device)
+                        self._expect_device(context.device)
                     else:
                         invitation = self._invite(Role.CLIENT)
                         if offer:
@@ -210,6 +213,8 @@ class SharingHost:
 
     async def _start_services(self, nursery: trio.Nursery) -> None:
         context, desktop, folder = self._context, self._desktop, self._folder
+        if application := context.display.application:
+            nursery.start_soon(supervise, application, desktop, context.observer.on_application_failed)
         if self._consent:
             nursery.start_soon(self._consent.follow)
         await nursery.start(accept_guests, partial(serve_guest, self._entrance), folder / GUESTS)
@@ -298,11 +303,18 @@ class SharingHost:
         self._context.on_invitation(IssuedInvitation(self._opening.session, text, is_link, watches, expires))
         return text
 
-    async def _expect_device(self, device: DeviceVisit) -> None:
-        """Name a device in the manifest, even if the recorder crashes, and only then make its secret valid."""
-        notes = [Incident(self._opening.started, False, note) for note in device.notes]
-        await trio.to_thread.run_sync(save_notes, self._folder, notes)
-        self._recorder.notes += notes
+    async def _store_notes(self) -> None:
+        """Name the device and the application in the manifest before anyone comes in, even if the recorder crashes."""
+        device, application = self._context.device, self._context.display.application
+        sentences = [*device.notes] if device else []
+        if application:
+            sentences.append(application.note)
+        if notes := [Incident(self._opening.started, False, sentence) for sentence in sentences]:
+            await trio.to_thread.run_sync(save_notes, self._folder, notes)
+            self._recorder.notes += notes
+
+    def _expect_device(self, device: DeviceVisit) -> None:
+        """Make a device's secret valid."""
         guest_list = self._desktop.guest_list
         expires = Millis(self._desktop.now() + round(self._context.request.invitation_lasts * 1000))
         guest_list.invite(expires, watches=False, secret=device.secret)
