@@ -16,6 +16,7 @@ from node.access.devices import (
     REVOKED,
     AccessRecord,
     DeviceState,
+    change_refusal,
     device_state,
     editing,
     load_record,
@@ -126,6 +127,8 @@ class AccessListener:
         for visit in self.visits.running:
             if reason := refusal(visit.device.id):
                 visit.end(reason)
+            elif record and (current := record.get(visit.device.id)) and (why := change_refusal(visit.device, current)):
+                visit.end(why)
         for device in self.desktops.devices:
             if refusal(device) and not self.problem and not self.visits.is_sealing(device):
                 self.desktops.end(device)

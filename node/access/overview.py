@@ -5,10 +5,13 @@ from typing import TypedDict
 
 from node.access.calls import ListenerState, apply_changes
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, device_state, load_record
+from node.access.sandbox import desktop_files
+from node.access.visiting.valid_settings import settings_warning
 from node.appliance.access_units import ACCESS_UNIT
 from node.appliance.service import served_home
 from node.console import shell_word
 from node.home.data_directory import Home
+from node.sharing.application.command import application_name
 from node.sharing.links.link import DeviceLink
 from node.tor.reachability import AddressState
 from pipeline.clock import wall_ms
@@ -26,6 +29,8 @@ class AccessDeviceRow(TypedDict):
     sandbox: bool
     session_command: str
     application: str
+    """Only the program's name, because its arguments may hold a password."""
+    home: str | None
     layout: str
     storage_bytes: int | None
     """The sandbox's limit, or None for the default."""
@@ -50,6 +55,7 @@ class AccessOverview(TypedDict):
     published: bool
     reachability: str
     problem: str
+    settings_problem: str
     address: str | None
     client_auth: bool
     devices: list[AccessDeviceRow]
@@ -70,7 +76,8 @@ def access_overview(home: Home) -> AccessOverview:
             account=device.desktop.account,
             sandbox=device.desktop.is_sandboxed and device.desktop.choice is not DesktopChoice.LOGIN,
             session_command=device.desktop.session,
-            application=device.desktop.application,
+            application=device.desktop.application and application_name(device.desktop.application),
+            home=sandbox_home(home, device),
             layout=device.desktop.layout,
             storage_bytes=device.desktop.storage_bytes,
             owner=device.is_owner,
@@ -91,6 +98,7 @@ def access_overview(home: Home) -> AccessOverview:
         published=listener is not None and listener["published"],
         reachability=_reachability(listener),
         problem=listener["problem"] if listener else "",
+        settings_problem=settings_warning(home) if home.access_on.exists() else "",
         address=record.address if record else None,
         client_auth=bool(record and record.client_key),
         devices=[row(device) for device in (record.devices if record else ())],
@@ -101,6 +109,12 @@ def _reachability(listener: ListenerState | None) -> str:
     if listener is None:
         return AddressState.UNREACHABLE
     return listener.get("reachability", AddressState.REACHABLE if listener["published"] else AddressState.CONNECTING)
+
+
+def sandbox_home(home: Home, device: AccessDevice) -> str | None:
+    """Return where the home directory of a device's sandbox is stored, if it has one."""
+    has_sandbox = device.desktop.is_sandboxed and device.desktop.choice is not DesktopChoice.LOGIN
+    return str(desktop_files(home, device.id) / "home") if has_sandbox else None
 
 
 def client_key_text(key: bytes) -> str:

@@ -35,6 +35,7 @@ with permanent_imports():
     from node.home.data_directory import Home, set_variables
     from node.log import EventLog
     from node.net.nursery import bare_nursery
+    from node.sessions.device_notes import device_note
     from node.sessions.local import LocalSessions
     from node.sessions.recording.recorder import Recorder
     from node.sharing.application.command import application_name
@@ -156,7 +157,7 @@ def _notices(home: Home, device: AccessDevice, order: Fields, rescue: str) -> li
 
 
 def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
-    signed_in = f"unattended visit of the device “{device.name}”, which signed in with {_FACTORS[device.factor]}"
+    signed_in = device_note(device.name, _FACTORS[device.factor])
     if "since" not in order or device.desktop.application:
         return (signed_in,)
     started = format_time(int(order["since"]))

@@ -45,6 +45,7 @@ class SessionHits(TypedDict):
     session: Hex
     started: Time | None
     label: str
+    device: NotRequired[Annotated[str, "The device that signed in, if the session is an unattended visit."]]
     hits: list[SearchHit]
     more: Annotated[bool, "Whether the session has further hits, which a search with `session` lists."]
 

@@ -112,13 +112,16 @@ class Searcher:
                     return
 
     def _format(self, session: SearchableSession, query: SearchQuery, hits: list[_Hit], limit: int) -> SessionHits:
-        return {
+        result: SessionHits = {
             "session": session.session.hex(),
             "started": session.started or None,
             "label": session.label,
             "hits": [self._format_hit(session.session, query, each) for each in hits[:limit]],
             "more": len(hits) > limit,
         }
+        if session.device:
+            result["device"] = session.device
+        return result
 
     def _format_hit(self, session: SessionId, query: SearchQuery, hit: _Hit) -> SearchHit:
         second: float | None

@@ -11,6 +11,7 @@ from consensus.records import pack
 from node.search.matching import fold_with_variants
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.device_notes import device_in
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.entry_view import STAMP, VIEW
 from node.sessions.records import load_one
@@ -48,6 +49,7 @@ class SearchableSession(NamedTuple):
     annotations: tuple[AnnotationText, ...]
     guests: Sequence[str] = ()
     """The guests who match the current query."""
+    device: str | None = None
 
 
 class _Annotated(NamedTuple):
@@ -71,6 +73,7 @@ class SearchableSessions:
         self._listed = list[SearchableSession]()
         self._state: object = None
         self._ends = dict[SessionId, int]()
+        self._devices = dict[SessionId, str | None]()
         self._visited = dict[str, list[SessionId]]()
         self._visited_state: object = None
 
@@ -143,7 +146,11 @@ class SearchableSessions:
         for session, (started, is_closed) in positions.items():
             known = self._annotated.get(session)
             label, texts = ("", ()) if known is None else (known.entry.label, known.texts)
-            listed.append(SearchableSession(started, session, is_closed, label, texts))
+            if is_closed and session not in self._devices:
+                self._devices[session] = device_in(store.peek("manifests", (session,)))
+            if device := self._devices.get(session):
+                texts += (AnnotationText("guest", None, device, fold_with_variants(device)),)
+            listed.append(SearchableSession(started, session, is_closed, label, texts, device=device))
         return sorted(listed, reverse=True)
 
 

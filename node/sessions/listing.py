@@ -16,6 +16,7 @@ from node.home.layout import Journals
 from node.ordinary_text import fold_text
 from node.sessions import calls
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
+from node.sessions.device_notes import device_in, device_of_open_session
 from node.sessions.index import entry_view
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.local import LocalSessions
@@ -81,6 +82,8 @@ class ListedSession(TypedDict):
     former_networks: list[str] | None
     """The names of the networks that anchored it before the node moved, if there are any."""
     recorder: str | None
+    device: str | None
+    """The name that the device of an unattended visit had at the time."""
     protection: Protection | None
     """None for a deleted session too."""
 
@@ -229,6 +232,10 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
         row["chain"] = anchors.get(row["session"])
         row["former_networks"] = former.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
+        if row["state"] == "open":
+            row["device"] = device_of_open_session(local.journals.of(_id(row["session"])))
+        elif reader is not None:
+            row["device"] = device_in(reader.get("manifests", (_id(row["session"]),)))
     has_local = reader is not None and reader.count("sessions") > 0
     return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local)
 

@@ -15,6 +15,7 @@ _COMMANDS = (
     ("add", "add a device and print its link", "setup"),
     ("link", "show a device's link again", "devices"),
     ("change", "change a device's rights, limits or password, and keep its files", "devices"),
+    ("restart", "close the programs of a device's virtual desktop, and keep its files", "devices"),
     ("rename", "rename a device", "devices"),
     ("revoke", "remove a device, and end its visit and its virtual desktop", "devices"),
     ("confirm", "let devices that a restore has suspended sign in again", "devices"),

@@ -9,6 +9,7 @@ import trio
 
 from node import value_parsers
 from node.access.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
+from node.access.desktops.control import restart_desktop
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
 from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants
@@ -72,6 +73,8 @@ def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> i
     """Print the state, and everyone who can return."""
     overview = access_overview(home)
     console.say(describe_state(overview))
+    if overview["settings_problem"]:
+        console.warn(overview["settings_problem"])
     if overview["address"]:
         console.say(f"Address: {overview['address']}{' (needs a client key)' * overview['client_auth']}")
     for row in overview["devices"]:
@@ -101,6 +104,7 @@ def _describe_device(row: AccessDeviceRow) -> list[str]:
         "starts": row["session_command"],
         "application": row["application"],
         "layout": row["layout"],
+        "home": row["home"],
         "may store": size(row["storage_bytes"]) if row["storage_bytes"] else "",
         "admission": "waits until you admit it" * row["needs_admission"],
         "idle limit": span(1000 * row["idle_s"]) if row["idle_s"] else "",
@@ -168,11 +172,24 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
     )
     secrets = print_secrets(console, changed)
     if changed.needs_restart:
-        console.say(f"Its desktop still runs as before: `lucid-node access restart {shell_word(device.name)}` ends it.")
+        console.say(
+            f"Its desktop still runs as before: `lucid-node access restart {shell_word(device.name)}` ends it.",
+            "A new command also ends it at the next visit, so save any open work first.",
+        )
     console.warn(*filter(None, [separation_warning(device), changed.problem]))
     _warn_if_refused(console, home, [device])
     console.result({"name": device.name, "rights": device.rights, "expires": device.expires, **secrets})
     return UNAVAILABLE if changed.problem else DONE
+
+
+def run_restart(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """End a device's virtual desktop."""
+    name = _record(home).find(args.name).name
+    was_running = restart_desktop(home, name)
+    ended = f"The desktop of “{name}” has ended. Its next visit starts a new one, with the same files."
+    console.say(ended if was_running else f"No virtual desktop of “{name}” is running.")
+    console.result({"name": name, "was_running": was_running})
+    return DONE
 
 
 def run_rename(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -293,6 +310,16 @@ def define_change(parser: CommandParser) -> None:
     )
     _add_name(parser)
     add_changeable_options(parser, is_new=False)
+
+
+def define_restart(parser: CommandParser) -> None:
+    """Define `lucid-node access restart`."""
+    parser.describe(
+        logged(run_restart),
+        "A running visit ends, and unsaved work is lost. The next visit starts a new desktop.",
+        examples=["lucid-node access restart laptop"],
+    )
+    _add_name(parser)
 
 
 def define_rename(parser: CommandParser) -> None:

@@ -11,7 +11,7 @@ from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
 from node.access.calls import apply_changes
 from node.access.devices import load_record
-from node.access.overview import access_overview, separation_warning
+from node.access.overview import access_overview, sandbox_home, separation_warning
 from node.appliance import access_units, service
 from node.commands.access.device_options import add_device_options, read_device_request
 from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets
@@ -57,7 +57,7 @@ def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
             if node.user == "root":
                 console.warn("even a sandboxed desktop runs as root: prefer the data directory of a user, with --home")
     finally:  # the password is shown only once
-        fields = _print_device(console, added) if added else {}
+        fields = _print_device(console, home, added) if added else {}
     overview = access_overview(home)
     console.say(describe_state(overview), *describe_suspended(overview))
     if not (home.config().alerts_file or home.config().alerts_webhook):
@@ -86,7 +86,7 @@ def run_add(args: argparse.Namespace, home: Home, console: Console) -> int:
         access_units.install_accounts([account], service.account(home, None))
     with as_owner(_existing(home)):
         added = add_device(home, request)
-    fields = _print_device(console, added)
+    fields = _print_device(console, home, added)
     if not (overview := access_overview(home))["published"]:
         console.say(describe_state(overview))
     console.result(fields)
@@ -153,12 +153,15 @@ def _device_request(args: argparse.Namespace, home: Home, console: Console) -> D
     return request
 
 
-def _print_device(console: Console, added: AddedDevice) -> dict[str, object]:
+def _print_device(console: Console, home: Home, added: AddedDevice) -> dict[str, object]:
     device = added.device
     until = f" until {format_time(device.expires)}" if device.expires else ""
     console.say(f"Added “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.")
     print_link(console, device, added.link)
     fields = link_fields(device, added.link) | print_secrets(console, added)
+    fields["home"] = directory = sandbox_home(home, device)
+    if directory and device.desktop.application:
+        console.say(f"The application's home directory is {directory}")
     if warning := separation_warning(device):
         console.warn(warning)
     return fields

@@ -78,10 +78,11 @@ def _result_lines(results: SearchResults, names: PeerNames, *, is_one_session: b
     for session in results["sessions"]:
         short = session["session"][:12]
         started = "" if session["started"] is None else format_time(session["started"])
-        yield f"{short}  {started}  {session['label']}".rstrip()
+        device = f"[device {session['device']}] " if "device" in session else ""
+        yield f"{short}  {started}  {device}{session['label']}".rstrip()
         for hit in session["hits"]:
             position = "" if hit["second"] is None else clock(hit["second"])
-            first, *rest = f"{hit['snippet']} {_guest(hit, names)}".strip().split("\n")
+            first, *rest = f"{hit['snippet']} {'' if device else _guest(hit, names)}".strip().split("\n")
             yield f"  {position:>8}  {hit['kind']:<11}  {first}"
             yield from (" " * 25 + line for line in rest)
         if session["more"] and not is_one_session:

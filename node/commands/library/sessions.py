@@ -147,6 +147,8 @@ def _lines(row: ListedSession, *, has_network: bool) -> Iterator[str]:
     former = [f"anchors on {name}" for name in row["former_networks"] or ()]
     columns = f"{figures:<{26 if has_network else 0}}  {'; '.join(filter(None, [state, *former]))}"
     yield f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    if row["device"]:
+        yield f"  device {row['device']}"
     if has_network and protection is not None and protection["backups"]:
         yield f"  {where}"
     if (gone := row["deletion"]) is not None:

@@ -13,6 +13,7 @@ from node.access.managing.changes import DeviceChange
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.sharing.application.command import application_name
 from node.web.forms.refusals import about_field
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import Right
@@ -68,6 +69,8 @@ def read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> De
     if lasts and sent["no_expiry"]:
         with about_field("lasts"):
             raise UsageError("enter a new expiry or remove the expiry, but not both")
+    # The form shows only the application's name, which therefore stands for the whole stored command.
+    application, stored = sent["app"].strip(), device.desktop.application
     change = DeviceChange(
         allow=_ticked_rights(sent),
         deny=frozenset(Right) - _ticked_rights(sent),
@@ -78,7 +81,7 @@ def read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> De
         is_owner=_user(sent) is DeviceUser.OWNER,
         needs_admission=bool(sent["ask"]),
         session=sent["start"].strip(),
-        application=sent["app"].strip(),
+        application=None if stored and application == application_name(stored) else application,
         layout=sent["layout"].strip(),
         storage_bytes="default" if storage is None else storage,
     )

@@ -13,6 +13,7 @@ from fastapi.responses import Response
 
 from node import value_parsers
 from node.access import actions
+from node.access.desktops.control import restart_desktop
 from node.access.devices import AccessDevice, AccessRecord, Factor, load_record
 from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants, revoke_given_grant
@@ -84,6 +85,14 @@ async def change(request: Request, ask: DaemonClientDep, who: Authenticated, sen
     handouts = [_with_secrets(changed)] if wanted.has_factor else []
     warning = changed.problem or separation_warning(changed.device)
     return await _page(request, ask, changed=changed, handouts=handouts, warning=warning)
+
+
+@router.post("/restart", dependencies=[logs("restart desktop")])
+async def restart(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """End a device's virtual desktop, so that its next visit starts a new one."""
+    await check_totp(request, who, sent)
+    await ask.run_in_thread(restart_desktop, sent["name"])
+    return see_other("/access")
 
 
 @router.post("/link", dependencies=[logs("show device link")])

@@ -21,6 +21,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.ordinary_text import clean_line
 from node.sessions.deletions.queries import deletion_of
+from node.sessions.device_notes import device_in, device_of_open_session
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import SessionRecords
@@ -63,6 +64,8 @@ class Description:
     applications: tuple[str, ...] = ()
     length_ms: int = 0
     """The length of a closed session as the player shows it: without the wait for the first frame."""
+    device: str | None = None
+    """The device that signed in, if the session is an unattended visit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +108,8 @@ class Descriptions:
             records = records_of(reader, session)
             known = _from_records(records)
             if known.ended is None:
-                return known
+                return replace(known, device=device_of_open_session(self._home.journals.of(session)))
+            known = replace(known, device=device_in(reader.get("manifests", (session,))))
             try:
                 known = self._with_content(known, records) if key[1] else known
             except (CommandError, DamagedChunkError):  # a later request may be able to read it
@@ -201,6 +205,8 @@ def _default_title(description: Description, guests: list[str], localizer: Local
     _, ngettext = localizer.gettext, localizer.ngettext
     if description.is_deleted:
         return _("Deleted session")
+    if description.device:
+        return _("Visit from {device}", device=_isolated(description.device))
     if guests:
         others = len(description.guests) - len(guests[:NAMED])
         rest = [ngettext("{count} other guest", "{count} other guests", others)] if others else []

@@ -69,7 +69,6 @@ def test_devices_are_added_listed_renamed_and_revoked(home, run):
         (["x", "--allow", "sound"], 2, "has no sound"),
         (["x", "--account", "no-such-user"], 2, "there is no account"),
         (["x", "--account", "root"], 2, "can read the keys"),
-        (["x", "--account", "nobody", "--allow", "upload"], 2, "cannot be transferred"),
         (["x", "--desktop", "login", "--no-sandbox"], 2, "concern a virtual desktop"),
         (["x", "--start", "no-such-desktop --fast"], 3, "no-such-desktop is not installed"),
         (["x", "--start", "xterm -e 'sh"], 2, "quotation marks"),

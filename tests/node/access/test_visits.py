@@ -18,6 +18,7 @@ from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.sandbox import desktop_files
 from node.alerts import load_alerts
+from node.cli import main
 from node.daemon.upkeep_jobs import run_pass
 from node.exits import CheckFailedError
 from node.sessions.records import load
@@ -29,6 +30,7 @@ from node.store.reading import read_only
 from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import open_vault, seal_vault
+from node.web.session_pages.descriptions import Descriptions
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import GUEST, Guest, add, alerts, logged, new_home, running
@@ -110,6 +112,29 @@ async def test_desktop_outlives_a_visit_and_ends_with_its_device(home):
     sessions = [first.session.hex(), second.session.hex()]
     assert [entry["details"]["session"] for entry in logged(home)] == sessions
     assert [name for name, _ in alerts(home)] == ["DeviceVisit"] * 2
+
+
+async def test_lost_right_ends_the_visit_whose_session_names_the_device(home, capsys):
+    async def result(*words):
+        assert await trio.to_thread.run_sync(main, ["--home", str(home.path), "--json", *words]) == 0
+        return json.loads(capsys.readouterr().out.splitlines()[-1])
+
+    added = add(home, "Büro")
+    async with running(home) as machine:
+        async with machine.connected(await machine.sign_in(added)) as guest:
+            assert [(row["state"], row["device"]) for row in (await result("sessions"))["sessions"]] == [
+                ("open", "Büro")
+            ]
+            await result("access", "change", "Büro", "--deny", "keyboard")
+            machine.listener.apply()
+            assert "has changed what this device may do" in json.loads(await guest.until(Kind.NO))
+        await machine.sealed()
+        machine.listener.apply()
+        assert machine.listener.desktops.devices == [added.device.id]
+    for words in (["sessions"], ["search", "büro"]):
+        assert [row["device"] for row in (await result(*words))["sessions"]] == ["Büro"]
+    session = guest.session.hex()
+    assert Descriptions(home).of([session], with_content=False)[session].device == "Büro"
 
 
 async def test_sandbox_shows_nothing_of_the_owner(home, tmp_path, monkeypatch):

@@ -1,6 +1,7 @@
 """The page of unattended access: who may use it, what its forms do, and where secrets appear."""
 
 import re
+from dataclasses import replace
 from html import unescape
 from typing import Any
 
@@ -17,6 +18,7 @@ from node.exits import UnavailableError
 from node.sharing.running_share import RunningShare
 from node.web.accounts import ROLES, Scope
 from tests.node.access.machine import add
+from tests.node.access.test_managing import save_grant, stored
 from tests.node.web.clients import Operator, ann, csrf_of, new_code, signed_in
 from tests.node.web.test_remote import DESK, LISTED
 from tests.node.web.test_request_log import logged
@@ -26,7 +28,7 @@ __all__ = ["ann"]
 LOGIN = DeviceDesktop(DesktopChoice.LOGIN)
 DEVICE = {"name": "<b>phone", "desktop": "login", "right mouse": "1"}
 PROMOTION = {"session": DESK["session"], "node": LISTED["node"], "lasts": "1d"}
-GRANTS = ("on", "add", "link", "rename", "confirm", "address", "promote")
+GRANTS = ("on", "add", "change", "restart", "link", "rename", "confirm", "address", "promote")
 
 
 def shown(kind: str, page: str) -> list[str]:
@@ -44,7 +46,7 @@ async def test_only_an_operator_with_a_new_code_grants_access(ann: Operator) -> 
             assert (status, added.link.text() in page) == (403, False), path
     token = {"authorization": f"Bearer {ann.accounts.issue_token('ann', frozenset(Scope))}"}
     assert (await client.get("/access", headers=token)).status_code == 403
-    for path in (*GRANTS, "off", "revoke"):
+    for path in (*GRANTS, "off", "revoke", "revoke-grant"):
         sent = fields | {"code": new_code(ann.home, ann.secret)}
         assert (await client.post(f"/access/{path}", data=sent, headers=token)).status_code == 403, path
     for role in ROLES:
@@ -138,6 +140,40 @@ async def test_devices_and_the_address_are_changed(ann: Operator) -> None:
     record = load_record(ann.home)
     assert (record.address == added.link.address, record.client_key) == (False, b"")
     assert shown("link", page) == [record.link(added.device).text()]
+
+
+async def test_rights_follow_whose_device_it_is_unless_they_are_chosen(ann: Operator) -> None:
+    for name, fields in enumerate(({"user": "owner"}, {"user": "guest"}, {"user": "owner", "custom": "1"})):
+        await ann.post("/access/add", DEVICE | {"name": str(name), "desktop": "virtual", "factor": "totp"} | fields)
+    rows = [(row["owner"], len(row["rights"]), row["sandbox"]) for row in access_overview(ann.home)["devices"]]
+    assert rows == [(True, 6, False), (False, 3, True), (True, 1, True)]
+
+
+async def test_change_form_keeps_what_is_not_touched(ann: Operator) -> None:
+    fields = {"name": "pc", "desktop": "virtual", "factor": "totp", "user": "owner", "lasts": "1d", "ask": "1"}
+    await ann.post(
+        "/access/add", fields | {"idle": "90s", "storage": "1GiB", "app": "xterm -T hunter2", "layout": "de"}
+    )
+    before = stored(ann.home)
+    assert (before.idle_s, before.needs_admission) == (90, True)
+    assert before.desktop == DeviceDesktop(application="xterm -T hunter2", layout="de", storage_bytes=1 << 30)
+    page = (await ann.client.get("/access")).text
+    form = page.partition('action="/access/change"')[2].partition("</form>")[0]
+    sent = dict(re.findall(r'name="([^"]+)" value="([^"]*)" (?:checked|type="text")', form)) | {"name": "pc"}
+    assert ((await ann.post("/access/change", sent))[0], stored(ann.home), "hunter2" in page) == (200, before, False)
+    _, page = await ann.post("/access/change", sent | {"right copy": "", "no_expiry": "1", "factor": "totp"})
+    assert stored(ann.home) == replace(
+        before, rights=before.rights[1:], expires=None, credential=shown("totp", page)[0]
+    )
+    assert (await ann.post("/access/restart", {"name": "pc"}))[0] == 303
+
+
+async def test_grant_is_listed_and_revoked(ann: Operator) -> None:
+    revoked, kept = save_grant(ann.home, b"g" * 32), save_grant(ann.home, b"h" * 32)
+    for status in (303, 404):
+        assert (await ann.post("/access/revoke-grant", {"agreement": revoked, "code": ""}))[0] == status
+    page = (await ann.client.get("/access")).text
+    assert (revoked in page, kept in page) == (False, True)
 
 
 async def test_access_is_ended_without_a_code_or_the_log(ann: Operator, monkeypatch: pytest.MonkeyPatch) -> None:

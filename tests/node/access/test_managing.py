@@ -1,0 +1,163 @@
+"""Whose a device is, changing it, and where devices and grants are listed."""
+
+import io
+import json
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from consensus.records import pack
+from node.access.devices import change_refusal, editing, load_record
+from node.access.managing.changes import DeviceChange, change_device
+from node.admin_log.files import LogFiles
+from node.cli import main
+from node.console import Console
+from node.exits import UnavailableError
+from node.sessions.device_notes import device_in, device_note
+from node.sharing.reconnect_grants import Agreements, GuestAgreement, SignedAgreement
+from node.wallet.sign_in_factors import is_passphrase
+from pipeline.clock import wall_ms
+from pipeline.proofs.manifest import Incident, Role
+from pipeline.proofs.rights import Right
+from tests.node.access.machine import add
+from tests.node.access.test_actions import home, run
+
+__all__ = ["home", "run"]
+
+pytestmark = pytest.mark.component
+
+FULL = "copy download keyboard mouse paste upload"
+
+
+def stored(home):
+    (device,) = load_record(home).devices
+    return device
+
+
+def save_grant(home, guest, key=b""):
+    terms = GuestAgreement(bytes(32), bytes(32), guest, bytes(32), bytes(32), Role.CLIENT, bytes(32), wall_ms() + 10**8)
+    Agreements(home.agreements).save(SignedAgreement(terms, bytes(64), bytes(64), key), wall_ms())
+    return terms.name.hex()
+
+
+@pytest.mark.parametrize(
+    ("typed", "options", "expected"),
+    [
+        (None, "", (False, "keyboard mouse", True)),
+        ("\nyes\nO\n", "", (True, FULL, False)),
+        ("guest\n", "", (False, "keyboard mouse paste", True)),
+        ("", "--owner --sandbox --level watch", (True, "", True)),
+        (None, "--owner --storage 1GB", (True, FULL, True)),
+        (None, "--owner --desktop login", (True, FULL, True)),
+    ],
+)
+def test_person_is_asked_whose_device_it_is_and_a_script_is_not(home, monkeypatch, typed, options, expected):
+    monkeypatch.setattr(Console, "is_interactive", typed is not None)
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed or ""))
+    assert main(["--home", str(home.path), "access", "add", "laptop", "--totp", *options.split()]) == 0
+    device = stored(home)
+    assert (device.is_owner, " ".join(device.rights), device.desktop.is_sandboxed) == expected
+
+
+@pytest.mark.parametrize(("is_typed", "prefix"), [(True, ""), (False, "setsid")])
+def test_command_under_sudo_counts_as_typed_only_if_sudo_was(tmp_path, is_typed, prefix):
+    (sudo := tmp_path / "sudo").symlink_to(shutil.which("sh"))
+    code = "from node.console import _leads_process_group as leads; print(leads())"
+    command = [sudo, "-c", f'{prefix} "$0" -c "$1"; true', sys.executable, code]
+    assert subprocess.check_output(command, start_new_session=is_typed, text=True) == f"{is_typed}\n"
+
+
+def test_released_device_changes_only_as_asked(home, run):
+    vector = json.loads((Path(__file__).parents[2] / "vectors" / "access_v1.json").read_text())
+    home.access.write_bytes(bytes.fromhex(vector["access"]))
+    before = stored(home)
+    assert (before.is_owner, before.needs_admission, before.idle_s) == (False, False, None)
+    run("access", "change", "büro", "--owner", "--admit", "ask", "--idle", "15m", "--allow", "copy", "--deny", "mouse")
+    assert stored(home) == replace(before, is_owner=True, needs_admission=True, idle_s=900, rights=("copy", "keyboard"))
+    assert run("access")["devices"][0]["state"] != "active", "a change does not confirm a restored device"
+    run("access", "change", "büro", "--guest", "--admit", "auto", "--idle", "never", "--level", "control")
+    assert home.access.read_bytes().hex() == vector["access"]
+
+
+def test_expired_device_is_renewed_with_its_link_and_home(home, run):
+    added = run("access", "add", "laptop", "--totp", "--lasts", "1h")
+    with editing(home) as editor:
+        editor.put(replace(stored(home), has_expired=True))
+    (before,) = run("access")["devices"]
+    changed = run("access", "change", "laptop", "--lasts", "2d", "--new-password")
+    assert is_passphrase(stored(home).credential, changed["password"].encode())
+    assert changed["expires"] >= before["added"] + 2 * 86_400_000
+    assert run("access")["devices"] == [
+        before | {"state": "active", "factor": "password", "expires": changed["expires"]}
+    ]
+    assert run("access", "link", "laptop")["link"] == added["link"]
+    assert run("access", "change", "laptop", "--lasts", "never")["expires"] is None
+
+
+def test_desktop_is_changed_and_the_application_s_arguments_are_not_shown(home, run):
+    before = add(home, totp=True).device
+    run("access", "change", "laptop", "--app", "xterm -T hunter2", "--layout", "de", "--storage", "2GB")
+    (row,) = run("access")["devices"]
+    assert (row["application"], row["layout"], row["storage_bytes"]) == ("xterm", "de", 2 * 10**9)
+    assert "hunter2" not in "".join(file.read_text() for file in LogFiles(home.admin_log).segments())
+    run("access", "change", "laptop", "--app", "none", "--storage", "default")
+    assert stored(home) == before
+    assert run("access", "restart", "laptop") == {"name": "laptop", "was_running": False}
+
+
+def test_mistaken_change_changes_nothing(home, run):
+    before = add(home, totp=True).device
+    for options, message in {
+        "": "nothing to change",
+        "--allow copy --deny copy": "both allowed and denied",
+        "--owner --allow sound": "has no sound",
+        "--lasts 30": "add a unit",
+        "--storage 20": "between 1 MB",
+        "--layout de": "one application",
+        "--app xterm --start xterm": "to itself",
+    }.items():
+        assert message in run("access", "change", "laptop", *options.split(), code=2)["error"]
+    assert stored(home) == before
+
+
+def test_new_secret_is_shown_although_the_listener_does_not_respond(home, run, monkeypatch):
+    def hang(_home):
+        raise UnavailableError("no response")
+
+    add(home, totp=True)
+    monkeypatch.setattr("node.access.managing.changes.apply_changes", hang)
+    assert run("access", "change", "laptop", "--totp", code=3)["totp_secret"] == stored(home).credential
+
+
+def test_only_a_restriction_ends_a_visit(home):
+    add(home, totp=True)
+    for change, ends in (
+        (DeviceChange(allow={Right.COPY}, is_owner=True, lasts=3600), False),
+        (DeviceChange(deny={Right.COPY}, allow={Right.PASTE}), True),
+        (DeviceChange(is_owner=False), True),
+        (DeviceChange(needs_admission=True), True),
+        (DeviceChange(idle=60), True),
+        (DeviceChange(idle=61, needs_admission=False), False),
+        (DeviceChange(totp=True), True),
+        (DeviceChange(application="xterm"), True),
+    ):
+        assert bool(change_refusal(stored(home), change_device(home, "laptop", change).device)) == ends, change
+
+
+def test_list_has_the_grants_that_this_node_gave(home, run):
+    save_grant(home, b"m" * 32, key=b"k" * 32)
+    given = save_grant(home, b"g" * 32)
+    (row,) = run("access")["grants"]
+    assert (row["guest"], run("grants", "--revoke", row["number"])["ended"]) == ("67" * 32, given)
+    assert run("access")["grants"] == []
+
+
+@pytest.mark.parametrize("name", ["laptop", "😀" * 60, "a”, which signed in with b"])
+def test_device_is_read_only_from_its_own_note(name):
+    note = device_note(name, "a password")
+    assert device_in(2 * pack(Incident(wall_ms(), False, note))) == name
+    assert device_in(pack(Incident(wall_ms(), False, f"dwhatxx{note}"))) is None
