@@ -35,6 +35,8 @@ with permanent_imports():
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
+    from node.sharing.application.command import application_session
+    from node.sharing.application.runs import offer_runs
     from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
@@ -75,11 +77,14 @@ async def _show(
         await trio.to_thread.run_sync(paint, display)
         nursery.start_soon(_end_with_display, display, lifetime)
         run = await _session(home, order, desktop, display)
-        default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
-        nursery.start_soon(keep_session, home, order["device"], display, run, default)
-        if not desktop.session:
-            nursery.start_soon(virtual_desktop.maximise_terminal, display)
         variables = {"DISPLAY": display, "XAUTHORITY": authority()}
+        if desktop.application:
+            variables["application"] = await nursery.start(offer_runs, run)
+        else:
+            default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
+            nursery.start_soon(keep_session, home, order["device"], display, run, default)
+            if not desktop.session:
+                nursery.start_soon(virtual_desktop.maximise_terminal, display)
         await lifetime.serve(channel, variables | {"since": str(wall_ms()), "kind": order.get("kind", "")})
         nursery.cancel_scope.cancel()
 
@@ -103,7 +108,10 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
 
 async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> RunSession:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
-    session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
+    if desktop.application:
+        session = application_session(desktop.application, is_marked=desktop.is_sandboxed)
+    else:
+        session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
     if account := await _login_account(desktop):
         return partial(_run_as, account, display, session)
     if not desktop.is_sandboxed:

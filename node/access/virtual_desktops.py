@@ -45,6 +45,7 @@ class VirtualDesktops:
         self._hidden = hidden
         self._are_lasting = are_lasting
         self._running = dict[str, _RunningDesktop]()
+        self._temporary = dict[ParentChannel, Fields]()
 
     def adopt(self) -> None:
         """Take over the desktops that are running already. Only the listener may do so."""
@@ -59,7 +60,8 @@ class VirtualDesktops:
     @property
     def displays(self) -> set[str]:
         """The names of the running displays."""
-        return {desktop.reply["DISPLAY"] for desktop in self._running.values() if "DISPLAY" in desktop.reply}
+        replies = [*(desktop.reply for desktop in self._running.values()), *self._temporary.values()]
+        return {reply["DISPLAY"] for reply in replies if "DISPLAY" in reply}
 
     async def open(self, device: AccessDevice) -> tuple[Fields, Millis]:
         """Return the variables that lead to a device's desktop, and when it started. Raises UnavailableError."""
@@ -88,9 +90,11 @@ class VirtualDesktops:
         with closing(await launch_desktop(self._home)) as channel:
             try:
                 await channel.send(**self._order(device, desktop), **fields)
-                yield _opened(await channel.receive() or {})
+                self._temporary[channel] = await channel.receive() or {}
+                yield _opened(self._temporary[channel])
             finally:
                 await _end_through(channel)
+                self._temporary.pop(channel, None)
 
     def end(self, device: str) -> None:
         """Begin to end a device's desktop and all of its programs."""

@@ -6,18 +6,22 @@ application, so that it cannot outlive a recorder that crashes.
 
 import os
 import tempfile
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import trio
 
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
+from node.sharing.workspace.restarts import RunSession
 
 
-async def offer_runs(
-    run: Callable[[], Awaitable[int]], *, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED
-) -> None:
+async def run_silently(run: RunSession) -> int:
+    """Run a session and return its exit status. Its output is discarded, because it may repeat a password."""
+    with open(os.devnull, "wb") as nowhere:
+        return await run(nowhere.fileno())
+
+
+async def offer_runs(run: RunSession, *, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED) -> None:
     """Report the path of a private socket, and serve one run at a time on it until cancelled."""
     with tempfile.TemporaryDirectory(prefix="lucid-") as folder, trio.socket.socket(trio.socket.AF_UNIX) as listening:
         await listening.bind(path := os.path.join(folder, "run"))
@@ -26,7 +30,7 @@ async def offer_runs(
         while True:
             async with await trio.SocketListener(listening).accept() as visit, bare_nursery() as nursery:
                 nursery.start_soon(_cancel_when_closed, visit, nursery.cancel_scope)
-                status = await run()
+                status = await run_silently(run)
                 with suppress(trio.BrokenResourceError):
                     await visit.send_all(str(status).encode())
                 nursery.cancel_scope.cancel()

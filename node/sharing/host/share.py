@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from dataclasses import replace
+from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
 
@@ -17,13 +19,17 @@ from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
 from node.sessions.recording.recorder import Recorder
 from node.sessions.recording.request import RecordRequest
+from node.sharing.application.command import application_name, application_session
+from node.sharing.application.layout import set_layout
+from node.sharing.application.runs import run_silently
+from node.sharing.application.supervision import SoleApplication
 from node.sharing.host.device_visit import DeviceVisit
 from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
 from node.sharing.host.rdp_host import rdp_server
 from node.sharing.host.request import FRESH_SIZE, ShareRequest
 from node.sharing.host.resizing import resizable_display, running_resizer
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
-from node.sharing.host.virtual_desktop import fresh_desktop
+from node.sharing.host.virtual_desktop import fresh_desktop, prepare_session
 from node.sharing.input.devices import open_devices
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
@@ -66,6 +72,10 @@ async def share(
             if device and device.is_virtual and not _has_fixed_size(request):
                 resizer = await stack.enter_async_context(running_resizer(display.name, observer.warn))
                 display = SharedDisplay(display.name, resizer=resizer)
+            if device:
+                display = replace(display, application=device.application)
+            if layout := display.application.layout if display.application else "":
+                await set_layout(display.name, layout)
             context = HostContext(home, secrets.identity, request, display, tor, observer, on_invitation, device)
 
             async def host(recorder: Recorder, opening: Opening, folder: Path) -> None:
@@ -75,6 +85,7 @@ async def share(
                     is_window=bool(request.window),
                     portal=recorder.portal,
                     count=recorder.count_input,
+                    layout=layout,
                 ) as devices:
                     await SharingHost(context, recorder, opening, folder, devices).run()
 
@@ -134,9 +145,17 @@ async def _open_display(
         await stack.enter_async_context(virtual_speaker())
     is_traced = (request.audit_programs or request.audit_files) and not request.no_sandbox
     trace = DesktopTrace(files=request.audit_files) if is_traced else None
-    desktop = fresh_desktop(
-        name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=not request.no_sandbox
-    )
-    trace = await stack.enter_async_context(desktop)
+    application, sandboxed = None, not request.no_sandbox
+    if request.app:
+        session = application_session(request.app, is_marked=sandboxed)
+        run, trace = await prepare_session(session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed)
+        application = SoleApplication(
+            application_name(request.app), name, partial(run_silently, run), request.layout or ""
+        )
+    else:
+        desktop = fresh_desktop(
+            name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=sandboxed
+        )
+        trace = await stack.enter_async_context(desktop)
     observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
-    return SharedDisplay(name, rdp, resizer, trace)
+    return SharedDisplay(name, rdp, resizer, trace, application)

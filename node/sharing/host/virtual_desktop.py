@@ -26,7 +26,7 @@ from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
-from node.sharing.workspace.restarts import keep_running
+from node.sharing.workspace.restarts import RunSession, keep_running
 from node.sharing.workspace.root_window import paint
 from node.sharing.workspace.session_script import SESSION_SCRIPT, settings_arguments
 from pipeline.child import Child, child
@@ -97,6 +97,29 @@ async def fresh_desktop(
     UnavailableError or NoDisplayError.
     """
     session = session_command(is_marked=sandboxed)
+    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed)
+
+    async def report(reason: str) -> None:
+        warn(f"The desktop could not start, and will be tried again: {reason}")
+
+    async with bare_nursery() as nursery:
+        nursery.start_soon(keep_running, display, run, report)
+        if maximised:
+            nursery.start_soon(maximise_terminal, display)
+        yield trace
+        nursery.cancel_scope.cancel()
+
+
+async def prepare_session(
+    session: Sequence[str],
+    display: str,
+    home: Path,
+    warn: Callable[[str], None],
+    *,
+    trace: DesktopTrace | None,
+    sandboxed: bool,
+) -> tuple[RunSession, DesktopTrace | None]:
+    """Return the function that runs a session's command on an empty display, and `trace` if it can be traced."""
     wall = await choose_sandbox(home, warn, is_wanted=sandboxed)
     if trace is not None and not (wall and await can_sandbox([*trace.command(), *wall])):
         warn(NOT_TRACED)
@@ -114,15 +137,7 @@ async def fresh_desktop(
         async with running as process:
             return await process.wait()
 
-    async def report(reason: str) -> None:
-        warn(f"The desktop could not start, and will be tried again: {reason}")
-
-    async with bare_nursery() as nursery:
-        nursery.start_soon(keep_running, display, run, report)
-        if maximised:
-            nursery.start_soon(maximise_terminal, display)
-        yield trace
-        nursery.cancel_scope.cancel()
+    return run, trace
 
 
 @asynccontextmanager
