@@ -1,0 +1,107 @@
+"""Keeps a device's sandbox within its storage limit, and away from the space that recordings need.
+
+Without root there is no disk quota. Instead, the kernel limits the size of each file, and the total is measured. A full
+sandbox can still save small files and delete any, so its programs stay open. One that keeps growing is ended.
+"""
+
+import os
+import resource
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.console import size
+from node.exits import UnavailableError
+from node.sharing.sandbox.bubblewrap import GUEST_HOME
+
+DEFAULT_LIMIT_BYTES: Final = 10 * 10**9
+SPARED_BYTES: Final = 10**9
+"""The free space that sandboxes leave for recordings, or half of a smaller disk."""
+SMALL_FILE_BYTES: Final = 10**6
+GRACE_BYTES: Final = 100 * 10**6
+POLL_S: Final = 1.0
+MEASURE_S: Final = 300.0
+"""The interval between measurements while the disk's free space gives no reason for one."""
+_REST_FACTOR: Final = 10
+"""A measurement is followed by a pause that is so many times as long."""
+_BLOCK_BYTES: Final = 4096
+
+
+class SandboxStorage:
+    """The space of one device's directory. All methods but `watch` block."""
+
+    def __init__(self, folder: Path, limit: int | None) -> None:
+        self._folder = folder
+        self._limit = DEFAULT_LIMIT_BYTES if limit is None else limit
+        self._full_at: int | None = None
+
+    def command(self) -> list[str]:
+        """Return the command prefix that limits a sandbox's files until the first measurement."""
+        return ["prlimit", f"--fsize={max(self._allowance(0), SMALL_FILE_BYTES)}:", "--"]
+
+    def room(self) -> int:
+        """Return the bytes that may still be stored, which is negative above the limit."""
+        used = self._used()
+        return self._allowance(used) - used
+
+    def enforce(self, warn: Callable[[str], None]) -> int:
+        """Apply the limit to the running programs, and return the room. Raises UnavailableError if they must end."""
+        used = self._used()
+        allowance = self._allowance(used)
+        self._limit_files(max(allowance if used < allowance else 0, SMALL_FILE_BYTES))
+        if used >= self._limit:
+            cause = f"of {size(self._limit)}: delete files there, or run `lucid-node access change NAME --storage SIZE`"
+        else:
+            cause = "and the disk is nearly full: free some space"
+        if used < allowance:
+            self._full_at = None
+        elif self._full_at is None:
+            self._full_at = used
+            warn(f"the sandbox can save no large files, because it stores {size(used)} {cause}")
+        elif used > self._full_at + GRACE_BYTES:
+            raise UnavailableError(f"the desktop was ended, because its sandbox has grown to {size(used)} {cause}")
+        return allowance - used
+
+    async def watch(self, warn: Callable[[str], None]) -> None:
+        """Enforce the limit until cancelled. Raises UnavailableError if the sandbox must end."""
+        await trio.sleep(POLL_S)
+        while True:
+            free, began = self._spare(), time.monotonic()
+            room = await trio.to_thread.run_sync(self.enforce, warn, abandon_on_cancel=True)
+            await trio.sleep(max(POLL_S, _REST_FACTOR * (time.monotonic() - began)))
+            with trio.move_on_after(MEASURE_S):
+                while abs(free - self._spare()) < room / 2:  # noqa: ASYNC110 - free space can only be polled
+                    await trio.sleep(POLL_S)
+
+    def _allowance(self, used: int) -> int:
+        return min(self._limit, used + self._spare())
+
+    def _spare(self) -> int:
+        disk = shutil.disk_usage(next(filter(Path.exists, (self._folder, *self._folder.parents))))
+        return disk.free - min(SPARED_BYTES, disk.total // 2)
+
+    def _used(self) -> int:
+        """Return the bytes on the disk. Empty files count too, because a disk also runs out of inodes."""
+        total, folders = 0, [str(self._folder)]
+        while folders:
+            with suppress(OSError), os.scandir(folders.pop()) as entries:  # it was deleted, or cannot be read
+                for entry in entries:
+                    with suppress(FileNotFoundError):
+                        about = entry.stat(follow_symlinks=False)
+                        total += max(about.st_blocks * 512 // max(about.st_nlink, 1), _BLOCK_BYTES)
+                        if entry.is_dir(follow_symlinks=False):
+                            folders.append(entry.path)
+        return total
+
+    def _limit_files(self, file_bytes: int) -> None:
+        for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
+            # It has ended, is not ours, or has chosen a lower limit.
+            with suppress(OSError, ValueError):
+                if os.path.samefile(f"/proc/{pid}/root{GUEST_HOME}", self._folder / "home"):
+                    _, hard = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+                    resource.prlimit(pid, resource.RLIMIT_FSIZE, (file_bytes, hard))

@@ -1,0 +1,153 @@
+"""Builds the command of a sandbox, and finds out why a system refuses it.
+
+A sandbox has the system's files read-only, the network, one display, a home directory and a transfer directory. The
+kernel ends all of its programs together with the process that started it.
+"""
+
+import locale
+import os
+import pwd
+import shutil
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from node.home.data_directory import Home
+from node.sharing.sandbox.abstract_sockets import (
+    SLIRP_RESOLVER,
+    SocketBarrier,
+    available_barrier,
+    is_restricted_by_apparmor,
+)
+from node.sharing.sandbox.system_files import MountOption, is_shown, system_options
+from pipeline.child import child
+from pipeline.programs import python_command
+from pipeline.sources.x11.display import entries
+from pipeline.system_packages import install_command
+
+GUEST_HOME: Final = "/home/guest"
+TRANSFERS: Final = "/media/transfers"
+"""Outside the guest's home, where it could be replaced by a link that the recorder would follow."""
+_NOBODY: Final = 65534
+"""The user inside. Root's files appear as this user's too, and ssh refuses configuration files of anyone else."""
+_TEMPORARY: Final = ("/tmp", "/var/tmp", "/dev/shm", "/run/user")  # noqa: S108
+_MEMORY_SHARE: Final = 8
+"""Each temporary directory may take one part in so many of the machine's memory."""
+_X_SOCKET: Final = "/tmp/.X11-unix/X"  # noqa: S108 - the path that X prescribes
+_ALIAS_OFFSET: Final = 10_000
+_PROFILE: Final = "abi <abi/4.0>, profile lucid-bwrap /usr/bin/bwrap flags=(unconfined) { userns, }"
+
+
+def wrap_command(
+    display: str, cookies: Path, home: Path, transfers: Path | None, secrets: Collection[Path], sound: str = ""
+) -> list[str]:
+    """Return the command prefix that runs a command in a sandbox. Blocks. Raises OSError.
+
+    `cookies` is the Xauthority file in a virtual display's private directory, which gets the sandbox's own files too.
+    `sound` is the socket of a private sound server.
+    """
+    barrier = available_barrier()
+    language = locale.setlocale(locale.LC_CTYPE)
+    variables = {
+        "PATH": "/usr/local/bin:/usr/bin:/bin",
+        "HOME": GUEST_HOME,
+        "SHELL": "/bin/bash",
+        "LANG": language if language.lower().endswith(("utf-8", "utf8")) else "C.UTF-8",
+        "XDG_RUNTIME_DIR": "/run/user",
+    }
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    options = [
+        ("--die-with-parent", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--clearenv"),
+        ("--unshare-user", "--uid", str(_NOBODY), "--gid", str(_NOBODY)),
+        ("--dev", "/dev", "--proc", "/proc"),
+        *(("--perms", "0700", "--size", str(memory // _MEMORY_SHARE), "--tmpfs", path) for path in _TEMPORARY),
+        *system_options(secrets),
+        _resolver(barrier, cookies.parent),
+        *_display(display, cookies, barrier),
+        *_home(home),
+        ("--bind", str(transfers), TRANSFERS) if transfers else (),
+        ("--ro-bind", sound, "/run/sound", "--setenv", "PULSE_SERVER", "unix:/run/sound") if sound else (),
+        *(("--setenv", name, value) for name, value in variables.items()),
+        ("--remount-ro", "/dev", "--remount-ro", "/", "--chdir", GUEST_HOME, "--"),
+    ]
+    words = (word for group in options for word in group)
+    return python_command("node.sharing.sandbox.abstract_sockets", barrier, "bwrap", *words)
+
+
+def _display(display: str, cookies: Path, barrier: SocketBarrier) -> Iterator[MountOption]:
+    """Yield the options that show one display, with no other display's cookie.
+
+    libxcb tries a display's abstract socket first, and gives up if Landlock denies that. The display therefore gets a
+    number that has no such socket.
+    """
+    number = int(display.removeprefix(":"))
+    alias = number + _ALIAS_OFFSET if barrier is SocketBarrier.LANDLOCK else number
+    own = next(entry for entry in entries(cookies.read_bytes()) if entry.number == b"%d" % number)
+    file = cookies.with_name("sandbox-cookie")
+    file.write_bytes(own._replace(number=b"%d" % alias).pack())
+    yield "--ro-bind", str(file), "/run/xauthority", "--setenv", "XAUTHORITY", "/run/xauthority"
+    yield "--ro-bind", f"{_X_SOCKET}{number}", f"{_X_SOCKET}{alias}", "--setenv", "DISPLAY", f":{alias}"
+    yield "--setenv", "LUCID_DISPLAY", display
+
+
+def _home(home: Path) -> Iterator[MountOption]:
+    """Yield the options for the home directory, which ssh and others look up in the user database."""
+    yield "--bind", str(home), GUEST_HOME
+    with suppress(KeyError):
+        listed = pwd.getpwuid(_NOBODY).pw_dir
+        if listed == "/":  # as on Fedora and Arch
+            with suppress(FileExistsError):
+                (home / ".ssh").mkdir(mode=0o700)
+            yield "--symlink", f"{GUEST_HOME}/.ssh", "/.ssh"
+        else:
+            yield "--symlink", GUEST_HOME, listed
+
+
+def _resolver(barrier: SocketBarrier, scratch: Path) -> MountOption:
+    file = Path("/etc/resolv.conf").resolve()
+    if barrier is SocketBarrier.OWN_NETWORK and file.exists():
+        (own := scratch / "sandbox-resolver").write_text(f"nameserver {SLIRP_RESOLVER}\n", encoding="ascii")
+        return "--ro-bind", str(own), str(file)
+    return () if is_shown(file) else ("--ro-bind-try", str(file), str(file))
+
+
+def private_folders(home: Path) -> list[Path]:
+    """Return the directories that a sandbox must hide: this data directory, the default one, and their parts."""
+    homes = [Home(home), Home(Path(os.path.expanduser("~/.lucid")))]
+    # The parts may be symbolic links to another disk.
+    return [
+        path.resolve() for each in homes for path in (each.path, each.journals.path, each.jobs, each.store, each.chunks)
+    ]
+
+
+async def sandbox_problem(prefix: Sequence[str]) -> str:
+    """Return why a command prefix cannot start its sandbox, with the remedy, or an empty string if it can."""
+    if shutil.which("bwrap") is None:
+        return f"bubblewrap is not installed: {install_command('bubblewrap')}"
+    with os.fdopen(os.memfd_create("errors"), "rb") as errors:
+        async with child([*prefix, "true"], stderr=errors.fileno()) as trial:
+            if await trial.wait() == 0:
+                return ""
+        errors.seek(0)
+        last = errors.read().decode(errors="replace").strip().rpartition("\n")[2]
+    return f"bubblewrap has failed ({last}). {namespace_remedy()}"
+
+
+def namespace_remedy() -> str:
+    """Return the sentence that says how to let bubblewrap create namespaces, also after a reboot."""
+    if is_restricted_by_apparmor():
+        install = f"echo '{_PROFILE}' | sudo tee /etc/apparmor.d/lucid-bwrap && sudo systemctl reload apparmor"
+        return f"Allow it to create namespaces with `{install}`"
+    return (
+        "It needs user namespaces: in /etc/sysctl.d, set user.max_user_namespaces=10000 and, on Debian, "
+        "kernel.unprivileged_userns_clone=1, then run `sudo sysctl --system`"
+    )
+
+
+def display_warning() -> str:
+    """Return a warning if a sandbox cannot be kept from the owner's X display, or else an empty string."""
+    if available_barrier() is not SocketBarrier.NONE:
+        return ""
+    otherwise = "" if is_restricted_by_apparmor() else f", or run `{install_command('slirp4netns')}`"
+    return f"a sandbox can reach your own X display while you are logged in: use Linux 6.12 with Landlock{otherwise}"

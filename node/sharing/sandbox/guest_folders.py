@@ -1,0 +1,61 @@
+"""The directories of a fresh desktop's sandbox. They are in the owner's downloads, so that the guests' work is kept."""
+
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.exits import UsageError, explain_os_errors
+from node.home.data_directory import downloads
+from node.sharing.sandbox.bubblewrap import TRANSFERS, private_folders
+
+_AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
+"""What programs leave in a home directory without being asked to."""
+
+
+@dataclass(frozen=True, slots=True)
+class GuestFolders:
+    """What the programs of a fresh desktop can write to."""
+
+    home: Path
+    transfers: Path
+
+
+@contextmanager
+def guest_folders(data: Path, named: Path | None, say: Callable[[str], None]) -> Iterator[GuestFolders]:
+    """Create the directories, and remove the unused ones at the end. Raises CommandError.
+
+    `data` is the data directory, and `named` the transfer directory that the owner has chosen, if any.
+    """
+    private = (Path(os.path.expanduser("~")).resolve(), *private_folders(data))
+    if named and any(path.is_relative_to(named.resolve()) for path in private):
+        raise UsageError(f"{named} contains your home or data directory: choose another one for the guests' files")
+    with explain_os_errors(f"cannot create the guests' directories in {downloads()}"):
+        downloads().mkdir(parents=True, exist_ok=True)
+        root = Path(tempfile.mkdtemp(prefix="lucid-desktop-", dir=downloads()))
+        folders = GuestFolders(root / "home", named.absolute() if named else root / "transfers")
+        folders.transfers.mkdir(parents=True, exist_ok=True)
+        folders.home.mkdir()
+        (folders.home / "Transfers").symlink_to(TRANSFERS)
+    try:
+        yield folders
+    finally:
+        with suppress(OSError):  # whatever remains is announced below
+            _remove_unused(root)
+        if root.exists():
+            say(f"The guests' files are in {root}.")
+
+
+def _remove_unused(root: Path) -> None:
+    for path in (root / "home").iterdir():
+        if path.name in _AUTOMATIC and path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        elif path.name in _AUTOMATIC or (path.name == "Transfers" and path.is_symlink()):
+            path.unlink()
+    if all(path.is_dir() for path in root.rglob("*")):
+        for folder, _, _ in os.walk(root, topdown=False):
+            os.rmdir(folder)
