@@ -36,7 +36,10 @@ PORTAL_CONSENT: Final = StateFile(
 
 
 def find_login(virtual_displays: Collection[str] = (), processes: Path = Path("/proc")) -> dict[str, str] | None:
-    """Return the variables of the live desktop with the most programs, or None if there is none. Blocks."""
+    """Return the variables of the live desktop with the most programs, or None if there is none. Blocks.
+
+    Programs in a container, such as Flatpak's, do not count: their variables name files that only they can see.
+    """
     counts = Counter[tuple[tuple[str, str], ...]]()
     for entry in processes.glob("[0-9]*"):
         with suppress(OSError):  # it has exited, or is not ours to read
@@ -48,10 +51,18 @@ def find_login(virtual_displays: Collection[str] = (), processes: Path = Path("/
 
 
 def _session_variables(process: Path) -> dict[str, str] | None:
+    if _is_contained(process):
+        return None
     entries = os.fsdecode((process / "environ").read_bytes()).split("\0")
     environment = dict(entry.partition("=")[::2] for entry in entries)
     is_graphical = environment.get("XDG_SESSION_TYPE") in {"x11", "wayland"} or environment.get("XDG_CURRENT_DESKTOP")
     return {name: environment[name] for name in SESSION_VARIABLES if environment.get(name)} if is_graphical else None
+
+
+def _is_contained(process: Path) -> bool:
+    """Compare directories instead of mount namespaces, because a service with credentials has its own namespace."""
+    root = process / "root"
+    return root.exists() and not (root.samefile("/") and (root / "run").samefile("/run"))
 
 
 def x_socket(display: str) -> str:

@@ -21,9 +21,12 @@ with permanent_imports():
     from consensus.records import unpack
     from node.access.children import Fields, ParentChannel, run_child
     from node.access.desktops.accounts import transfer_directory
+    from node.access.desktops.storage import SandboxStorage
     from node.access.devices import AccessDevice, Factor
     from node.access.login_desktop import SESSION_VARIABLES
+    from node.access.machine.sleep import inhibit_sleep
     from node.access.reports import unlocked_alert
+    from node.access.sandbox import desktop_files
     from node.access.visiting.endings import DECLINED, INTERRUPTED
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
     from node.access.visiting.screen_lock import lock_again
@@ -192,6 +195,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
     )
     listening = socket.socket(fileno=int(order["listener"]))
     listening.set_inheritable(False)
+    storage = SandboxStorage(desktop_files(home, device.id), device.desktop.storage_bytes)
     visit = DeviceVisit(
         order["address"],
         trio.SocketListener(trio.socket.from_stdlib_socket(listening)),
@@ -202,12 +206,14 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         int(order["gateway"]),
         application=_application(device, order),
         is_rescue=bool(rescue),
+        upload_room=storage.room if is_virtual and device.desktop.is_sandboxed else None,
         account=device.desktop.account if is_virtual else "",
     )
     observer = _VisitObserver(home, channel, device, order, rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with visit.listener, bare_nursery() as nursery:
             nursery.start_soon(observer.follow_orders)
+            nursery.start_soon(inhibit_sleep, observer.warn)
             nursery.start_soon(observer.follow_signals, signals)
             result = await share(home, secrets, request, observer=observer, stop=observer.stop, device=visit)
             nursery.cancel_scope.cancel()

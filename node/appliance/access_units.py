@@ -8,6 +8,7 @@ Each connection to a socket starts a new unit, which a restart of the listener d
 account can connect, so no sudo rule is needed.
 """
 
+import json
 import pwd
 import re
 import shlex
@@ -34,6 +35,15 @@ DESKTOP_PROCESS: Final = "node.access.desktop_process"
 _TRANSFERS: Final = Path("/var/lib/lucid-transfers")
 NEEDRESTART: Final = Path("/etc/needrestart/conf.d/lucid-desktops.conf")
 _NO_RESTART: Final = "$nrconf{override_rc}{qr(^lucid-(display|desktop-.+)\\@)} = 0;\n"
+POLKIT_RULE: Final = Path("/etc/polkit-1/rules.d/50-lucid-access.rules")
+_MAY_INHIBIT: Final = """\
+// Lets Lucid keep the machine awake during a visit. By default, only a user who is logged in may do that.
+polkit.addRule(function (action, subject) {
+    if (action.id == "org.freedesktop.login1.inhibit-block-sleep" && subject.user == %s) {
+        return polkit.Result.YES;
+    }
+});
+"""
 _HEADER: Final = "# Generated and overwritten by `lucid-node access on`. Put local changes into a drop-in.\n"
 _ACCOUNT: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
 
@@ -163,7 +173,7 @@ def _as_root(script: str, *arguments: str) -> str:
 
 def display_units(python: Path, home: Path, recorder: str) -> dict[str, str]:
     """Return the texts of the units that run the desktops' processes, by file name."""
-    command = [str(python), *python_command(DESKTOP_PROCESS, home, 0)[1:]]
+    command = [*service.launcher_for(python), str(python), *python_command(DESKTOP_PROCESS, home, 0)[1:]]
     settings = [
         f"ExecStart=-:{' '.join(map(quote_value, command))}",
         f"User={recorder}",
@@ -202,7 +212,7 @@ def install_listener(node: Service, passphrase: bytes | None) -> None:
     with explain_os_errors(f"cannot write {ACCESS_UNIT}"):
         is_changed = not ACCESS_UNIT.exists() or ACCESS_UNIT.read_bytes() != text
         if passphrase is not None:
-            service.seal_credential(SEALED, passphrase)
+            service.seal_credential(SEALED, passphrase, Home(node.home))
         durable.replace(ACCESS_UNIT, text, 0o644)
     refresh_desktop_units()
     service.run("systemctl", "enable", ACCESS)
@@ -224,7 +234,8 @@ def refresh_desktop_units() -> None:
     listener = re.search(r"^ExecStart=:(.+)$(?s:.*)^User=(.+)$", text, re.MULTILINE)
     if listener is None or (home := service.served_home(ACCESS_UNIT)) is None:
         raise UnavailableError(f"{ACCESS_UNIT} has been edited: replace it with `sudo lucid-node access on`")
-    program, recorder = Path(shlex.split(listener[1])[0].replace("%%", "%")), listener[2]
+    first = next(word for word in shlex.split(listener[1]) if word != service.LAUNCHER)
+    program, recorder = Path(first.replace("%%", "%")), listener[2]
     python = program.with_name("python") if program.name == "lucid-node" else program
     units = display_units(python, home, recorder)
     sockets = ACCESS_UNIT.parent.glob("lucid-desktop-*.socket")
@@ -235,6 +246,9 @@ def refresh_desktop_units() -> None:
     if _ACCOUNT.fullmatch(recorder):
         units |= account_units(recorder, recorder)
     _install_units(units)
+    if POLKIT_RULE.parent.is_dir():
+        with explain_os_errors(f"cannot write {POLKIT_RULE}"):
+            durable.replace(POLKIT_RULE, (_MAY_INHIBIT % json.dumps(recorder)).encode(), 0o644)
 
 
 def has_outdated_units(home: Home) -> bool:
@@ -286,7 +300,7 @@ def uninstall() -> bool:
             service.run("systemctl", "stop", path.name.replace("@", "@*"))
         else:
             service.run("systemctl", "disable", "--now", path.name)
-    for path in (*units, SEALED, NEEDRESTART):
+    for path in (*units, SEALED, POLKIT_RULE, NEEDRESTART):
         path.unlink(missing_ok=True)
     if units:
         service.run("systemctl", "daemon-reload")

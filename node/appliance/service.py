@@ -31,6 +31,8 @@ UNIT: Final = Path("/etc/systemd/system") / NAME
 SEALED: Final = Path("/etc/credstore.encrypted/lucid-node.passphrase")
 BOOTED: Final = Path("/run/systemd/system")
 """Exists if the system was booted with systemd: sd_booted(3)."""
+SELINUX: Final = Path("/sys/fs/selinux/enforce")
+LAUNCHER: Final = "/usr/bin/env"
 VERSION_MIN: Final = 250
 """The first systemd version with encrypted credentials and the %d specifier."""
 
@@ -121,6 +123,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     if versions.running:  # use the link, whose target changes with each update
         needs = {versions.path, Path(sys.base_prefix)}
         command = (str(versions.current / "bin" / "lucid-node"),)
+    command = (*launcher_for(Path(command[0])), *command)
     config = real.config()
     credential = SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
@@ -138,6 +141,11 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     is_standalone = real.version.exists() and not real.network.exists()
     outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
     return Service(real.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
+
+
+def launcher_for(program: Path) -> tuple[str, ...]:
+    """Return what a unit must put before a program. SELinux lets systemd itself execute nothing in a user's home."""
+    return (LAUNCHER,) if SELINUX.exists() and is_hidden(program) else ()
 
 
 def _replica_paths(home: Home) -> set[Path]:
@@ -187,7 +195,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
     text = unit(service)
     try:
         if passphrase is not None and service.credential is not None:
-            seal_credential(service.credential, passphrase)
+            seal_credential(service.credential, passphrase, Home(service.home))
         durable.replace(UNIT.with_name(CLOCK), CLOCK_UNIT.encode(), 0o644)
         durable.replace(UNIT, text.encode(), 0o644)
     except OSError as error:
@@ -198,10 +206,14 @@ def install(service: Service, passphrase: bytes | None) -> None:
     run("systemctl", "--no-block", "restart", NAME)
 
 
-def seal_credential(file: Path, passphrase: bytes) -> None:
-    """Store a passphrase so that only this machine can decrypt it. Raises OSError or UnavailableError."""
+def seal_credential(file: Path, passphrase: bytes, home: Home) -> None:
+    """Store a passphrase so that only root on this machine can decrypt it. Raises OSError or UnavailableError.
+
+    A firmware update changes the boot state and may clear the TPM, so they count only after `keys seal-tpm`.
+    """
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    sealed = run("systemd-creds", "encrypt", f"--name={CREDENTIAL}", "-", "-", typed=passphrase + b"\n")
+    binding = "--tpm2-pcrs=7" if home.tpm.exists() else "--with-key=host"
+    sealed = run("systemd-creds", "encrypt", binding, f"--name={CREDENTIAL}", "-", "-", typed=passphrase + b"\n")
     durable.replace(file, sealed.encode(), 0o600)
 
 

@@ -39,6 +39,8 @@ class SandboxStorage:
         self._folder = folder
         self._limit = DEFAULT_LIMIT_BYTES if limit is None else limit
         self._full_at: int | None = None
+        self._room_beyond_spare = 0
+        self._room_expires = 0.0
 
     def command(self) -> list[str]:
         """Return the command prefix that limits a sandbox's files until the first measurement."""
@@ -46,8 +48,12 @@ class SandboxStorage:
 
     def room(self) -> int:
         """Return the bytes that may still be stored, which is negative above the limit."""
-        used = self._used()
-        return self._allowance(used) - used
+        # A folder is uploaded as many files, and a large home takes long to measure.
+        if (began := time.monotonic()) >= self._room_expires:
+            used = self._used()
+            self._room_beyond_spare = self._allowance(used) - used - self._spare()
+            self._room_expires = began + _REST_FACTOR * (time.monotonic() - began)
+        return self._room_beyond_spare + self._spare()
 
     def enforce(self, warn: Callable[[str], None]) -> int:
         """Apply the limit to the running programs, and return the room. Raises UnavailableError if they must end."""

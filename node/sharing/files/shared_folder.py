@@ -127,8 +127,19 @@ class _ResumableTransfer(AuditedTransfer):
 class SharedFiles:
     """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
 
-    def __init__(self, folder: Path, desktop: SharedDesktop, *, offers_folders: bool = False) -> None:
-        """Create the handler. With `offers_folders`, guests may also download the subdirectories."""
+    def __init__(
+        self,
+        folder: Path,
+        desktop: SharedDesktop,
+        *,
+        offers_folders: bool = False,
+        room: Callable[[], int] | None = None,
+    ) -> None:
+        """Create the handler. With `offers_folders`, guests may also download the subdirectories.
+
+        `room` returns the size of the largest upload that may be stored now, and may block.
+        """
+        self._room = room
         self._desktop = desktop
         self._offers_folders = offers_folders
         self._folder_uploads = FolderUploads(folder)
@@ -317,6 +328,8 @@ class SharedFiles:
         """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
         name, size = upload.name, upload.size
         with _translate_os_errors("written"):
+            if self._room and size > self._room():
+                raise FileRefusedError("the desktop has no room for this file: delete some files there")
             self.folder.mkdir(parents=True, exist_ok=True)
             if upload.directory == []:
                 return PartialUpload(self.folder, name, size), ()

@@ -1,5 +1,6 @@
 """What a session needs to know if it is the visit of a device with unattended access (node/access)."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import trio
@@ -25,6 +26,8 @@ class DeviceVisit:
     gateway_port: int
     """The loopback port of that process, to which temporary addresses lead."""
     application: SoleApplication | None = None
+    upload_room: Callable[[], int] | None = None
+    """Returns the bytes that the device may still store, if it has a limit. Blocks."""
     is_rescue: bool = False
     account: str = ""
     """The other user who runs the desktop's programs, if any."""

@@ -69,6 +69,8 @@ class SharedDisplay:
     resizer: DisplayResizer | None = None
     trace: DesktopTrace | None = None
     application: SoleApplication | None = None
+    transfers: Path | None = None
+    """The directory for uploads and downloads that its sandbox shows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,11 +167,13 @@ class SharingHost:
         return TemporaryOnions(context.home.path, context.tor if context.request.link else None)
 
     def _create_files(self) -> SharedFiles:
-        named = self._context.request.files
+        named, device = self._context.request.files, self._context.device
+        default = self._context.display.transfers or downloads() / f"lucid-{self._opening.session.hex()[:12]}"
         return SharedFiles(
-            Path(named or downloads() / f"lucid-{self._opening.session.hex()[:12]}").absolute(),
+            Path(named or default).absolute(),
             self._desktop,
             offers_folders=not named,  # an owner who names a directory does not expect its subdirectories to be shared
+            room=device.upload_room if device else None,
         )
 
     async def run(self) -> None:

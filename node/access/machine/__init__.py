@@ -1,0 +1,1 @@
+"""What unattended access needs of the machine: desktops that start, and no sleep."""
