@@ -11,6 +11,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from enum import Enum, auto
 from fnmatch import fnmatchcase
+from typing import Final
+
+PANEL_CLASS: Final = "Tint2"
+"""The panel of Lucid's virtual desktops. It shows the titles of windows, so it is covered while any of them is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +103,8 @@ def covered_windows(
     secondary = [number for number, window in windows.items() if window.in_use and window.role is not WindowRole.MAIN]
     while more := {n for n in secondary if n not in covered and _inherits(hidden, n, windows, covered)}:
         covered |= more
+    if any(number in covered and window.in_use and not window.is_popup for number, window in windows.items()):
+        covered |= {number for number, window in windows.items() if PANEL_CLASS in window.classes}
     return covered
 
 

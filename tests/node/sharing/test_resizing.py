@@ -1,6 +1,6 @@
 """A fresh desktop follows the size of a guest's window, within limits."""
 
-from contextlib import closing
+from contextlib import closing, suppress
 from io import BytesIO
 from pathlib import Path
 from typing import Any
@@ -9,6 +9,7 @@ import av
 import pytest
 import trio
 from trio.testing import MockClock
+from Xlib.error import BadWindow
 
 from node.sharing.host import resizing
 from node.sharing.host.resizing import INTERVAL_S, DisplayResizer, fit_size
@@ -58,9 +59,12 @@ async def test_latest_request_wins_after_the_interval(mock_clock: MockClock, mon
 def _terminal_width(display: str) -> int:
     with closing(open_display(display)) as connection:
         clients = connection.screen().root.get_full_property(connection.intern_atom("_NET_CLIENT_LIST"), 0)
-        if not clients or not clients.value:
-            return 0
-        return int(connection.create_resource_object("window", clients.value[0]).get_geometry().width)
+        for number in clients.value if clients else ():
+            window = connection.create_resource_object("window", number)
+            with suppress(BadWindow):  # the panel replaces its window after a resize
+                if "XTerm" in (window.get_wm_class() or ()):
+                    return int(window.get_geometry().width)
+        return 0
 
 
 def _recorded_size(film: CapturedStream) -> tuple[int, int]:
