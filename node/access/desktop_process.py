@@ -29,8 +29,9 @@ with permanent_imports():
     from node.access.desktops.processes import owning_descendants
     from node.access.devices import DeviceDesktop
     from node.access.login_desktop import SESSION_VARIABLES
+    from node.access.machine.trial import trial_session
     from node.access.prerequisites import check_account, check_programs
-    from node.access.sandbox import sandbox_command
+    from node.access.sandbox import limit_storage, sandbox_command
     from node.control.client import peer_pid
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
@@ -40,7 +41,7 @@ with permanent_imports():
     from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
-    from node.sharing.workspace.restarts import RunSession
+    from node.sharing.workspace.restarts import RunSession, run_once
     from node.sharing.workspace.root_window import paint
     from pipeline.child import child
     from pipeline.clock import wall_ms
@@ -78,7 +79,13 @@ async def _show(
         nursery.start_soon(_end_with_display, display, lifetime)
         run = await _session(home, order, desktop, display)
         variables = {"DISPLAY": display, "XAUTHORITY": authority()}
-        if desktop.application:
+        if desktop.is_sandboxed and "trial" not in order:
+            nursery.start_soon(_end_when_overfull, home, order["device"], desktop, lifetime)
+        if "trial" in order:
+            status, output = await run_once(run)
+            if status:
+                raise UnavailableError(" / ".join(output) or f"its session has ended with status {status}")
+        elif desktop.application:
             variables["application"] = await nursery.start(offer_runs, run)
         else:
             default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
@@ -91,6 +98,11 @@ async def _show(
 
 async def _end_on_signal(signals: AsyncIterator[int], lifetime: DesktopLifetime) -> None:
     await anext(signals)
+    lifetime.end()
+
+
+async def _end_when_overfull(home: Home, device: str, desktop: DeviceDesktop, lifetime: DesktopLifetime) -> None:
+    await limit_storage(home, device, desktop.storage_bytes)
     lifetime.end()
 
 
@@ -108,7 +120,9 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
 
 async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> RunSession:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
-    if desktop.application:
+    if "trial" in order:
+        session = trial_session(desktop)
+    elif desktop.application:
         session = application_session(desktop.application, is_marked=desktop.is_sandboxed)
     else:
         session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
@@ -117,9 +131,8 @@ async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: s
     if not desktop.is_sandboxed:
         own = ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *virtual_desktop.ADOPT_ORPHANS]
         return partial(_run, [*own, *session])
-    sandbox = sandbox_command(home, order["device"], display, authority(), order["hidden"])
-    if not await virtual_desktop.can_sandbox(sandbox):
-        raise UnavailableError(f"the desktop cannot have its sandbox, because {virtual_desktop.FORBIDDEN}")
+    device = None if "trial" in order else order["device"]
+    sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order["hidden"])
     return partial(_run, [*sandbox, *session])
 
 

@@ -1,23 +1,27 @@
 """Checks the whole path of unattended access: the service, the address, each device's desktop, the disk and alerts."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from node.access.calls import PROBE
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, load_record
 from node.access.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
+from node.access.machine.sleep import suspend_warning
+from node.access.machine.trial import desktop_problems
 from node.access.overview import AccessOverview, access_overview
-from node.access.prerequisites import check_account, check_programs
 from node.alerts.findings import Finding
+from node.appliance.access_units import has_outdated_units
 from node.control.client import ask
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.portal_access import token_file
 from node.sessions.local import LocalSessions
 from node.sessions.recording.disk_space import check_space
+from node.sharing.sandbox.bubblewrap import display_warning
 
 
 def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator[Finding]:
     """Yield what would keep a device out. Unless `is_offline`, the listener fetches its own page through Tor."""
+    home = home.with_last_valid_settings()
     try:
         overview = access_overview(home)
         if overview["address"] is None and home.access_on.exists():
@@ -26,13 +30,28 @@ def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator
         yield from _devices(overview)
         if overview["on"] and (record := load_record(home)):
             yield from _listener(home, overview, is_offline=is_offline)
+            yield from check_machine(home, record.devices)
+            for problem in desktop_problems(home, record.devices).values():
+                yield Finding("access.desktop", problem)
             for device in record.devices:
-                yield from _desktop(home, device)
+                yield from _login(home, device)
             if not (home.config().alerts_file or home.config().alerts_webhook):
                 yield Finding("access.unreported", "nobody is notified of visits: set alerts.webhook in config.toml")
             check_space(LocalSessions.of(home).open_chunks_with_quota())
     except CommandError as error:
         yield Finding("access.unavailable", f"no device can come in: {error}")
+
+
+def check_machine(home: Home, devices: Sequence[AccessDevice]) -> Iterator[Finding]:
+    """Yield what the owner should change on this machine before leaving it alone."""
+    if warning := suspend_warning():
+        yield Finding("access.suspends", warning)
+    desktops = [device.desktop for device in devices if device.desktop.choice is not DesktopChoice.LOGIN]
+    if any(desktop.is_sandboxed for desktop in desktops) and (warning := display_warning()):
+        yield Finding("access.display_exposed", warning)
+    if has_outdated_units(home):
+        problem = "a restart of the service closes the desktops, and locked accounts are not refused"
+        yield Finding("access.outdated", f"{problem}: run `sudo lucid-node access on`")
 
 
 def _devices(overview: AccessOverview) -> Iterator[Finding]:
@@ -66,17 +85,12 @@ def _listener(home: Home, overview: AccessOverview, *, is_offline: bool) -> Iter
             yield Finding("access.unreachable", f"the address cannot be reached through Tor ({error}): {remedy}")
 
 
-def _desktop(home: Home, device: AccessDevice) -> Iterator[Finding]:
-    try:
-        check_programs(device.desktop)
-        check_account(device.desktop)
-    except CommandError as error:
-        yield Finding("access.desktop", f"“{device.name}” cannot get its desktop: {error}")
+def _login(home: Home, device: AccessDevice) -> Iterator[Finding]:
     if device.desktop.choice is DesktopChoice.VIRTUAL:
         return
     login = find_login()
     if login is None and device.desktop.choice is DesktopChoice.LOGIN:
-        remedy = "turn on automatic login, or add the device again with `--desktop either`"
+        remedy = "turn on automatic login, or run `lucid-node access change NAME --desktop either`"
         yield Finding("access.no_login", f"“{device.name}” is refused while {NOBODY_LOGGED_IN}: {remedy}")
     elif login and _asks_for_consent(login) and not PORTAL_CONSENT.read(token_file(home, is_shared=True)):
         remedy = "run `lucid-node share` there once, allow remote interaction, and let it remember your choice"

@@ -1,30 +1,17 @@
-"""The sandbox of a device's virtual desktop.
+"""The sandbox of a device's virtual desktop, whose directories last from one visit to the next."""
 
-Its guest may return for months, so it shows less than that of `share --fresh`: the system's programs, read-only, and a
-home directory of the device's own. A guest who could write the owner's files could change what the owner runs next.
-"""
-
-import os
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
-from node.access.login_desktop import x_socket
+import trio
+
+from node.access.desktops.storage import SandboxStorage
+from node.access.devices import load_record
+from node.alerts import Alert, queue_alert
+from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.sharing.host.virtual_desktop import private_folders
-
-GUEST_HOME: Final = "/home/guest"
-TRANSFERS: Final = "/media/transfers"
-"""Outside the guest's home, where it could be replaced by a link that the recorder would follow."""
-_COOKIE: Final = "/run/xauthority"
-_SYSTEM: Final = (
-    *("/usr", "/etc", "/opt", "/sys", "/bin", "/sbin", "/lib", "/lib64"),
-    *("/var/cache/fontconfig", "/var/lib/dbus", "/var/lib/dpkg", "/var/lib/xkb"),
-)
-_AS_NOBODY: Final = ("--unshare-user", "--uid", "65534", "--gid", "65534")
-"""Programs such as xterm fail if they see the user ID of root without its capabilities."""
-_CREDENTIALS: Final = ("/etc/credstore", "/etc/credstore.encrypted")
+from node.sharing.sandbox.bubblewrap import TRANSFERS, private_folders, sandbox_problem, wrap_command
+from pipeline.sources.x11.display import authority
 
 
 def desktop_files(home: Home, device: str) -> Path:
@@ -42,45 +29,43 @@ def prepare_transfers(home: Home, device: str) -> Path:
     return root / "transfers"
 
 
-def sandbox_command(home: Home, device: str, display: str, cookie: str, hidden: str = "") -> list[str]:
-    """Return the command prefix that runs a command in a device's sandbox. `hidden` is a passphrase file."""
+async def sandbox_command(home: Home, device: str | None, display: str, limit: int | None, hidden: str) -> list[str]:
+    """Return the command prefix of a device's sandbox, or of an empty one. Raises UnavailableError if it fails.
+
+    `limit` is the device's storage limit, and `hidden` a passphrase file.
+    """
+    with explain_os_errors("cannot prepare the sandbox"):
+        command = await trio.to_thread.run_sync(_command, home, device, display, limit, hidden)
+    if problem := await sandbox_problem(command):
+        raise UnavailableError(f"the sandbox does not start, because {problem}. A device with --account needs none")
+    return command
+
+
+def _command(home: Home, device: str | None, display: str, limit: int | None, hidden: str) -> list[str]:
+    secrets = [*private_folders(home.path), *([Path(hidden).resolve()] if hidden else ())]
+    if device is None:
+        return wrap_command(display, Path(authority()), None, None, secrets)
     transfers = prepare_transfers(home, device)
-    variables = {
-        "PATH": "/usr/local/bin:/usr/bin:/bin",
-        "HOME": GUEST_HOME,
-        "SHELL": "/bin/bash",
-        "LANG": "C.UTF-8",
-        "DISPLAY": display,
-        "XAUTHORITY": _COOKIE,
-        "XDG_RUNTIME_DIR": "/run/user",
-    }
-    options = [
-        ("--die-with-parent", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--clearenv"),
-        () if os.geteuid() else _AS_NOBODY,
-        *_system(home, hidden),
-        ("--dev", "/dev", "--proc", "/proc", "--dir", "/tmp", "--perms", "0700", "--dir", "/run/user"),  # noqa: S108
-        ("--ro-bind", x_socket(display), x_socket(display), "--ro-bind", cookie, _COOKIE),
-        ("--bind", str(transfers.with_name("home")), GUEST_HOME, "--bind", str(transfers), TRANSFERS),
-        *(("--setenv", name, value) for name, value in variables.items()),
-        ("--chdir", GUEST_HOME, "--"),
-    ]
-    return ["bwrap", *(word for group in options for word in group)]
+    sandbox = wrap_command(display, Path(authority()), transfers.with_name("home"), transfers, secrets)
+    return [*SandboxStorage(transfers.parent, limit).command(), *sandbox]
 
 
-def _system(home: Home, hidden: str) -> Iterator[tuple[str, ...]]:
-    """Yield the options that show the system's files, except for the secrets that are stored among them."""
-    for path in _SYSTEM:
-        yield ("--symlink", os.readlink(path), path) if os.path.islink(path) else ("--ro-bind-try", path, path)
-    if not _is_shown(resolver := Path("/etc/resolv.conf").resolve()):
-        yield "--ro-bind-try", str(resolver), str(resolver)
-    for secret in (
-        *private_folders(home.path),
-        *map(Path, _CREDENTIALS),
-        *([Path(hidden).resolve()] if hidden else ()),
-    ):
-        if _is_shown(secret) and os.path.exists(secret):
-            yield ("--tmpfs", str(secret)) if secret.is_dir() else ("--ro-bind", "/dev/null", str(secret))
+async def limit_storage(home: Home, device_id: str, limit: int | None) -> None:
+    """Keep a running sandbox within its device's current limit, and alert the owner. Return if it must end."""
+    storage, name = SandboxStorage(desktop_files(home, device_id), limit), device_id
 
+    def warn(message: str) -> None:
+        queue_alert(home, Alert("SandboxFull", f"“{name}”: {message}"))
 
-def _is_shown(path: Path) -> bool:
-    return any(map(path.is_relative_to, _SYSTEM))
+    def enforce() -> int:
+        nonlocal name
+        with suppress(CommandError, OSError):  # the listener reports a damaged device list
+            if (record := load_record(home)) and (device := record.get(device_id)):
+                name = device.name
+                storage.set_limit(device.desktop.storage_bytes)
+        return storage.enforce(warn)
+
+    try:
+        await storage.watch(enforce)
+    except UnavailableError as error:
+        await trio.to_thread.run_sync(warn, str(error))

@@ -28,13 +28,14 @@ _DISPLAYS: Final = range(1_000, 5_000)
 """Far above the numbers of login sessions and of servers that choose for themselves."""
 _PIXELS_PER_MM: Final = 100 / 25.4
 """Xvfb's resolution of 100 dots per inch. Programs derive their font sizes from it, so a resize must keep it."""
+_SPEAKER_PREFIX: Final = "lucid-sound-"
 _UNROTATED: Final = 1
 _MODE_TIMINGS: Final = (
     *("dot_clock", "h_sync_start", "h_sync_end", "h_total", "h_skew"),
     *("v_sync_start", "v_sync_end", "v_total", "flags"),
 )
 
-__all__ = ["NoDisplayError", "resize_display", "virtual_display", "virtual_speaker", "x_server"]
+__all__ = ["NoDisplayError", "resize_display", "speaker_socket", "virtual_display", "virtual_speaker", "x_server"]
 
 
 @asynccontextmanager
@@ -213,6 +214,12 @@ async def virtual_speaker() -> AsyncIterator[None]:
                 raise NoSoundError("pulseaudio did not start: run `pulseaudio -n --daemonize=no` to see why")
             with _set_variable("PULSE_SERVER", f"unix:{door}"):
                 yield
+
+
+def speaker_socket() -> str:
+    """Return the socket of the open `virtual_speaker`, or an empty string. The user's own server does not count."""
+    path = os.environ.get("PULSE_SERVER", "").removeprefix("unix:")
+    return path if os.path.basename(os.path.dirname(path)).startswith(_SPEAKER_PREFIX) else ""
 
 
 def _entry(number: bytes, cookie: bytes) -> AuthEntry:

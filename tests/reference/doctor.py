@@ -553,14 +553,14 @@ CODES: Final = {
         (
             "access.desktop",
             WARN,
-            "A program or the account that a device's desktop needs is missing.",
+            "A trial of a device's virtual desktop has failed.",
             "Follow the message, which names the cause.",
         ),
         (
             "access.no_login",
             WARN,
             "A device needs the logged-in desktop, but nobody is logged in.",
-            "Turn on automatic login, or add the device again with `--desktop either`.",
+            "Turn on automatic login, or run `lucid-node access change NAME --desktop either`.",
         ),
         (
             "access.no_consent",
@@ -568,6 +568,19 @@ CODES: Final = {
             "GNOME or KDE Plasma would wait for your consent to a visit.",
             "Run `lucid-node share` there once, and let it remember your choice.",
         ),
+        (
+            "access.suspends",
+            WARN,
+            "The machine suspends itself when it is idle.",
+            "Run `sudo systemctl mask sleep.target suspend.target`.",
+        ),
+        (
+            "access.display_exposed",
+            WARN,
+            "A sandbox can reach your own X display.",
+            "Use Linux 6.12 or later with Landlock, or install `slirp4netns`.",
+        ),
+        ("access.outdated", WARN, "The service has the units of an older release.", "Run `sudo lucid-node access on`."),
         ("access.unreported", WARN, "Nobody is notified of visits.", "Set `alerts.webhook`."),
     ),
     "TRON nodes": (

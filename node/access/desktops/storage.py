@@ -25,7 +25,7 @@ SPARED_BYTES: Final = 10**9
 SMALL_FILE_BYTES: Final = 10**6
 GRACE_BYTES: Final = 100 * 10**6
 POLL_S: Final = 1.0
-MEASURE_S: Final = 300.0
+MEASURE_S: Final = 120.0
 """The interval between measurements while the disk's free space gives no reason for one."""
 _REST_FACTOR: Final = 10
 """A measurement is followed by a pause that is so many times as long."""
@@ -37,10 +37,14 @@ class SandboxStorage:
 
     def __init__(self, folder: Path, limit: int | None) -> None:
         self._folder = folder
-        self._limit = DEFAULT_LIMIT_BYTES if limit is None else limit
+        self.set_limit(limit)
         self._full_at: int | None = None
         self._room_beyond_spare = 0
         self._room_expires = 0.0
+
+    def set_limit(self, limit: int | None) -> None:
+        """Change the limit. None stands for the default."""
+        self._limit = DEFAULT_LIMIT_BYTES if limit is None else limit
 
     def command(self) -> list[str]:
         """Return the command prefix that limits a sandbox's files until the first measurement."""
@@ -73,15 +77,15 @@ class SandboxStorage:
             raise UnavailableError(f"the desktop was ended, because its sandbox has grown to {size(used)} {cause}")
         return allowance - used
 
-    async def watch(self, warn: Callable[[str], None]) -> None:
-        """Enforce the limit until cancelled. Raises UnavailableError if the sandbox must end."""
+    async def watch(self, enforce: Callable[[], int]) -> None:
+        """Call a function like `enforce` in a thread whenever the room may have changed, until it raises."""
         await trio.sleep(POLL_S)
         while True:
             free, began = self._spare(), time.monotonic()
-            room = await trio.to_thread.run_sync(self.enforce, warn, abandon_on_cancel=True)
+            room = await trio.to_thread.run_sync(enforce, abandon_on_cancel=True)
             await trio.sleep(max(POLL_S, _REST_FACTOR * (time.monotonic() - began)))
-            with trio.move_on_after(MEASURE_S):
-                while abs(free - self._spare()) < room / 2:  # noqa: ASYNC110 - free space can only be polled
+            with trio.move_on_after(MEASURE_S if room > 0 else _REST_FACTOR * POLL_S):
+                while abs(free - self._spare()) < max(room / 2, 1):  # noqa: ASYNC110 - free space can only be polled
                     await trio.sleep(POLL_S)
 
     def _allowance(self, used: int) -> int:

@@ -2,6 +2,8 @@
 
 import argparse
 import os
+import shlex
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -11,6 +13,8 @@ from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
 from node.access.calls import apply_changes
 from node.access.devices import load_record
+from node.access.diagnosis import check_machine
+from node.access.machine.trial import desktop_problems
 from node.access.overview import access_overview, sandbox_home, separation_warning
 from node.appliance import access_units, service
 from node.commands.access.device_options import add_device_options, read_device_request
@@ -18,11 +22,12 @@ from node.commands.access.devices import describe_state, describe_suspended, lin
 from node.commands.getting_started.init import BACK_UP_KEYS
 from node.commands.options import CommandParser, logged
 from node.console import Console, format_time
-from node.exits import DONE, UnavailableError, UsageError
+from node.exits import DONE, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
+from pipeline.programs import python_command
 
 START_S: Final = 60.0
 POLL_S: Final = 0.25
@@ -32,7 +37,7 @@ _WITHOUT_SERVICE: Final = "or add --no-service and run `lucid-node access serve`
 def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Turn access on, install its service, and add a device if one is named."""
     if not args.no_service:
-        _require_root("starting access at boot", _WITHOUT_SERVICE)
+        _require_root(home, "starting access at boot", _WITHOUT_SERVICE)
         if (other := service.served_home(access_units.ACCESS_UNIT)) not in {None, home.path.resolve()}:
             raise UsageError(f"the service already serves {other}: give that with --home, or run `access uninstall`")
     elif args.name and args.account:
@@ -62,8 +67,12 @@ def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(describe_state(overview), *describe_suspended(overview))
     if not (home.config().alerts_file or home.config().alerts_webhook):
         console.say("To be notified of each visit, set alerts.webhook in config.toml.")
-    console.result({**overview, **fields})
-    return DONE
+    problems = desktop_problems(home, record.devices)
+    warnings = [*problems.values(), *(finding.mend for finding in check_machine(home, record.devices))]
+    for warning in warnings:
+        console.warn(warning)
+    console.result({**overview, **fields, "machine_problems": warnings})
+    return UNAVAILABLE if added and added.device.id in problems else DONE
 
 
 def run_off(_args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -82,7 +91,7 @@ def run_add(args: argparse.Namespace, home: Home, console: Console) -> int:
     assert request is not None
     account = request.desktop.account
     if account and not access_units.account_socket(account).exists():
-        _require_root(f"setting up desktops for {account}", "or leave --account out")
+        _require_root(home, f"setting up desktops for {account}", "or leave --account out")
         access_units.install_accounts([account], service.account(home, None))
     with as_owner(_existing(home)):
         added = add_device(home, request)
@@ -93,20 +102,23 @@ def run_add(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def run_uninstall(_args: argparse.Namespace, _home: Home, console: Console) -> int:
+def run_uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Remove the units, and keep the devices."""
-    _require_root("removing the service", "or turn access off with `lucid-node access off`")
+    _require_root(home, "removing the service", "or turn access off with `lucid-node access off`")
     removed = access_units.uninstall()
     console.say("The service was removed; the devices are kept." if removed else "The service was not installed.")
     console.result({"removed": removed})
     return DONE
 
 
-def _require_root(task: str, otherwise: str) -> None:
+def _require_root(home: Home, task: str, otherwise: str) -> None:
     if not service.BOOTED.exists():
         raise UnavailableError(f"{task} needs systemd, which this machine does not run: use one that does, {otherwise}")
     if os.geteuid() != 0:
-        raise UnavailableError(f"{task} needs root: repeat the command with sudo and --home ~/.lucid, {otherwise}")
+        # sudo does not search ~/.local/bin, where a clone and pipx put the command.
+        program = [sys.argv[0]] if Path(sys.argv[0]).name == "lucid-node" else python_command("node")
+        command = shlex.join(["sudo", *program, "--home", str(home.path), *sys.argv[1:]])
+        raise UnavailableError(f"{task} needs root: run `{command}`, {otherwise}")
     service.require_systemd()
 
 

@@ -30,11 +30,11 @@ from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.connections.guests import Guest, GuestRefusedError
-from node.sharing.host.virtual_desktop import FORBIDDEN
 from node.sharing.input.input_queue import AGE_MAX_S
 from node.sharing.input.rdp_gate import LOST, STOPPED, Presses, RdpGate
 from node.sharing.input.xkb import Xkb
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
+from node.sharing.sandbox.bubblewrap import namespace_remedy
 from pipeline.child import child
 from pipeline.proofs.rights import Right
 from pipeline.sources.desktop import virtual_display, x_server
@@ -430,5 +430,5 @@ def _layouts() -> str:
 def _startup_error(log: Path) -> str:
     """Return the reason why xrdp did not start."""
     if not log.exists():
-        return FORBIDDEN
+        return f"this system does not let bubblewrap create namespaces. {namespace_remedy()}"
     return log.read_text(errors="replace", encoding="utf-8").strip().rpartition("\n")[2]

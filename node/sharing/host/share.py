@@ -31,6 +31,7 @@ from node.sharing.host.resizing import resizable_display, running_resizer
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
 from node.sharing.host.virtual_desktop import fresh_desktop, prepare_session
 from node.sharing.input.devices import open_devices
+from node.sharing.sandbox.guest_folders import guest_folders
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening
@@ -146,16 +147,29 @@ async def _open_display(
     is_traced = (request.audit_programs or request.audit_files) and not request.no_sandbox
     trace = DesktopTrace(files=request.audit_files) if is_traced else None
     application, sandboxed = None, not request.no_sandbox
+    named = Path(request.files) if request.files else None
+    folders = stack.enter_context(guest_folders(home.path, named, observer.say)) if sandboxed else None
     if request.app:
         session = application_session(request.app, is_marked=sandboxed)
-        run, trace = await prepare_session(session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed)
+        run, trace = await prepare_session(
+            session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed, folders=folders
+        )
         application = SoleApplication(
             application_name(request.app), name, partial(run_silently, run), request.layout or ""
         )
     else:
         desktop = fresh_desktop(
-            name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=sandboxed
+            name,
+            home.path,
+            observer.warn,
+            maximised=resizer is not None,
+            trace=trace,
+            sandboxed=sandboxed,
+            folders=folders,
         )
         trace = await stack.enter_async_context(desktop)
-    observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
-    return SharedDisplay(name, rdp, resizer, trace, application)
+    if folders is None:
+        observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
+        return SharedDisplay(name, rdp, resizer, trace, application)
+    observer.say(f"Guests get a separate virtual desktop. In its sandbox, ~/Transfers is {folders.transfers}.")
+    return SharedDisplay(name, rdp, resizer, trace, application, transfers=folders.transfers)

@@ -2,10 +2,8 @@
 
     X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
 
-The kernel ends everything in the sandbox together with this process, even if it is killed. Lucid's processes, the
-node's data directory and the services of the owner's own session are invisible from inside. Programs run as the owner
-and can access the owner's files, but `sudo` does not work. The control sockets of all data directories refuse them
-(node/control/guest_processes).
+node/sharing/sandbox decides what the programs can reach. On a system without a sandbox, the control sockets of all data
+directories still refuse them (node/control/guest_processes).
 """
 
 import os
@@ -24,25 +22,22 @@ from Xlib.protocol.event import ClientMessage
 
 from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
-from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
+from node.sharing.sandbox.bubblewrap import display_warning, private_folders, sandbox_problem, wrap_command
+from node.sharing.sandbox.guest_folders import GuestFolders
 from node.sharing.workspace.restarts import RunSession, keep_running
 from node.sharing.workspace.root_window import paint
 from node.sharing.workspace.session_script import SESSION_SCRIPT, settings_arguments
 from pipeline.child import Child, child
 from pipeline.sources.activity.audit_trace import DesktopTrace
-from pipeline.sources.x11.display import NoDisplayError, open_display
+from pipeline.sources.desktop import speaker_socket
+from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import install_command
 
 MANAGERS: Final = ("openbox", "x-window-manager")
 TERMINALS: Final = ("xterm", "x-terminal-emulator")
 OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
-RUNTIME: Final = "/run/user"
-FORBIDDEN: Final = (
-    "this system does not let bubblewrap create namespaces (on Ubuntu, "
-    "`sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows it)"
-)
 NOT_TRACED: Final = (
     "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
     f"Tracing needs a system that allows ptrace, and these packages: {install_command('strace bubblewrap')}"
@@ -90,6 +85,7 @@ async def fresh_desktop(
     maximised: bool = False,
     trace: DesktopTrace | None = None,
     sandboxed: bool = True,
+    folders: GuestFolders | None = None,
 ) -> AsyncIterator[DesktopTrace | None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
@@ -97,7 +93,7 @@ async def fresh_desktop(
     UnavailableError or NoDisplayError.
     """
     session = session_command(is_marked=sandboxed)
-    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed)
+    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed, folders=folders)
 
     async def report(reason: str) -> None:
         warn(f"The desktop could not start, and will be tried again: {reason}")
@@ -118,10 +114,11 @@ async def prepare_session(
     *,
     trace: DesktopTrace | None,
     sandboxed: bool,
+    folders: GuestFolders | None,
 ) -> tuple[RunSession, DesktopTrace | None]:
     """Return the function that runs a session's command on an empty display, and `trace` if it can be traced."""
-    wall = await choose_sandbox(home, warn, is_wanted=sandboxed)
-    if trace is not None and not (wall and await can_sandbox([*trace.command(), *wall])):
+    wall = await _choose_sandbox(display, home, folders, warn, is_wanted=sandboxed)
+    if trace is not None and (not wall or await sandbox_problem([*trace.command(), *wall])):
         warn(NOT_TRACED)
         trace = None
     clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
@@ -184,41 +181,22 @@ def _maximise_first_window(display: str) -> bool:
         return True
 
 
-async def choose_sandbox(home: Path, warn: Callable[[str], None], *, is_wanted: bool) -> list[str]:
+async def _choose_sandbox(
+    display: str, home: Path, folders: GuestFolders | None, warn: Callable[[str], None], *, is_wanted: bool
+) -> list[str]:
     """Return the command prefix for the sandbox. If there is none, warn and return an empty one."""
     if not is_wanted:
         warn(NO_SANDBOX)
         return []
-    if await can_sandbox(wall := _sandbox_command(home)):
-        return wall
-    warn(
-        "Programs that guests start on this desktop may outlive it and can access this node's files: "
-        + (FORBIDDEN if shutil.which("bwrap") else install_command("bubblewrap"))
-    )
-    return []
+    wall = await trio.to_thread.run_sync(_sandbox_command, display, home, folders)
+    if problem := await sandbox_problem(wall):
+        warn(f"This desktop has no sandbox, so its programs can access your files and outlive it: {problem}")
+        return []
+    if warning := display_warning():
+        warn(warning)
+    return wall
 
 
-def _sandbox_command(home: Path) -> list[str]:
-    """Return the command prefix that runs a command in the sandbox."""
-    wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
-    if os.path.isdir(RUNTIME):
-        wall += ["--tmpfs", RUNTIME, "--perms", "0700", "--dir", f"{RUNTIME}/{os.getuid()}"]
-    return [*wall, *(part for folder in private_folders(home) for part in ("--tmpfs", str(folder))), "--"]
-
-
-def private_folders(home: Path) -> list[Path]:
-    """Return the directories that a sandbox must hide: this data directory, the default one, and their sockets."""
-    homes = [Home(home), Home(Path(os.path.expanduser("~/.lucid")))]
-    # The directories with sockets may be symbolic links to another disk.
-    folders = {
-        path.resolve() for each in homes for path in (each.path, each.journals.path, each.jobs) if os.path.isdir(path)
-    }
-    return sorted(folder for folder in folders if folders.isdisjoint(folder.parents))
-
-
-async def can_sandbox(wall: Sequence[str]) -> bool:
-    """Return whether the sandbox can be created on this system."""
-    if shutil.which(wall[0]) is None:
-        return False
-    async with child([*wall, "true"]) as trying:
-        return await trying.wait() == 0
+def _sandbox_command(display: str, home: Path, folders: GuestFolders | None) -> list[str]:
+    guest_home, transfers = (folders.home, folders.transfers) if folders else (None, None)
+    return wrap_command(display, Path(authority()), guest_home, transfers, private_folders(home), speaker_socket())

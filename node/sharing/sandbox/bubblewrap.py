@@ -40,13 +40,15 @@ _PROFILE: Final = "abi <abi/4.0>, profile lucid-bwrap /usr/bin/bwrap flags=(unco
 
 
 def wrap_command(
-    display: str, cookies: Path, home: Path, transfers: Path | None, secrets: Collection[Path], sound: str = ""
+    display: str, cookies: Path, home: Path | None, transfers: Path | None, secrets: Collection[Path], sound: str = ""
 ) -> list[str]:
     """Return the command prefix that runs a command in a sandbox. Blocks. Raises OSError.
 
     `cookies` is the Xauthority file in a virtual display's private directory, which gets the sandbox's own files too.
-    `sound` is the socket of a private sound server.
+    `sound` is the socket of a private sound server. Without `home`, the sandbox gets one that ends with the display.
     """
+    if home is None:
+        (home := cookies.with_name("sandbox-home")).mkdir(exist_ok=True)
     barrier = available_barrier()
     language = locale.setlocale(locale.LC_CTYPE)
     variables = {

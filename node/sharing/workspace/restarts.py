@@ -40,7 +40,7 @@ async def keep_running(
     chosen = run
     while True:
         started = trio.current_time()
-        status, output = await _run_once(chosen)
+        status, output = await run_once(chosen)
         is_new = not is_reported or trio.current_time() - started >= STABLE_S
         ending = f"was ended by signal {-status}" if status < 0 else f"has ended with status {status}"
         if is_new:
@@ -63,7 +63,7 @@ async def _wait(display: str, notice: list[str], delay: float) -> int | None:
     return None
 
 
-async def _run_once(run: RunSession) -> tuple[int, list[str]]:
+async def run_once(run: RunSession) -> tuple[int, list[str]]:
     """Return a session's exit status and the last lines of its output."""
     reading, writing = os.pipe()
     os.set_blocking(reading, False)

@@ -177,6 +177,7 @@ def test_listener_of_this_data_directory_follows_the_installed_versions(home, tm
     calls, versions = [], Versions(tmp_path)
     versions.current.symlink_to("versions/1.0")
     monkeypatch.setattr(access_units, "ACCESS_UNIT", unit := tmp_path / access_units.ACCESS)
+    monkeypatch.setattr(access_units, "POLKIT_RULE", tmp_path / "polkit.rules")
     monkeypatch.setattr(access_units, "NEEDRESTART", tmp_path / "needrestart.conf")
     monkeypatch.setattr(service, "run", lambda *words: calls.append(words[-2]))
     access_units.follow_versions(home, versions)
@@ -186,6 +187,7 @@ def test_listener_of_this_data_directory_follows_the_installed_versions(home, tm
         access_units.follow_versions(home, versions)
     assert f'ExecStart=:"{versions.current}/bin/lucid-node" "access" "serve"' in unit.read_text()
     assert f'"{versions.current}/bin/python" "-P" "-m"' in (tmp_path / "lucid-display@.service").read_text()
+    assert "inhibit-block-sleep" in access_units.POLKIT_RULE.read_text()
     assert "override_rc" in access_units.NEEDRESTART.read_text()
     assert [call for call in calls if "start" in call] == ["restart", "start"]
 
