@@ -25,6 +25,7 @@ from node.access.devices import (
     set_mark,
 )
 from node.access.prerequisites import check_programs
+from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import check_desktop_account
 from node.exits import CheckFailedError, ErrorId, UsageError
 from node.home.data_directory import Home
@@ -200,6 +201,8 @@ def add_device(home: Home, request: DeviceRequest) -> AddedDevice:
         _check_unused(editor, device)
         if len(editor.record.devices) >= DEVICES_MAX:
             raise CheckFailedError(f"there are {DEVICES_MAX} devices already: revoke one first")
+        if device.desktop.application and device.desktop.is_sandboxed:
+            prepare_transfers(home, device.id)  # the owner puts the application's files there before its first run
         set_mark(home.access_confirmed / device.id, is_set=True)
         editor.put(device)
     return AddedDevice(device, editor.record.link(device), password, totp_secret)

@@ -168,6 +168,14 @@ async def test_change_form_keeps_what_is_not_touched(ann: Operator) -> None:
     assert (await ann.post("/access/restart", {"name": "pc"}))[0] == 303
 
 
+async def test_each_form_names_what_it_acts_on(ann: Operator) -> None:
+    (ann.home.access_confirmed / add(ann.home, totp=True).device.id).unlink()
+    forms = dict(re.findall(r'action="/access/(\w+)"(.*?)</form>', (await ann.client.get("/access")).text, re.DOTALL))
+    for path in ("confirm", "link", "change", "rename", "revoke"):
+        assert 'type="hidden" name="name" value="laptop"' in forms[path], path
+    assert 'name="do" value="client-auth on"' in forms["address"]
+
+
 async def test_grant_is_listed_and_revoked(ann: Operator) -> None:
     revoked, kept = save_grant(ann.home, b"g" * 32), save_grant(ann.home, b"h" * 32)
     for status in (303, 404):
