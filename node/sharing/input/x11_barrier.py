@@ -151,6 +151,8 @@ class XBarrier:
                 time.sleep(PROMPT_S / 20)
                 continue
             if waited > IGNORED_S:
+                if not self._root.get_attributes().all_event_masks & X.SubstructureRedirectMask:
+                    return  # the window manager has exited with the request unread
                 is_idle = is_main_thread_idle(process_of(self._display, self._manager_window()))
                 if is_idle is None and waited > UNKNOWN_S:
                     return

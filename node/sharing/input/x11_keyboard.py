@@ -28,6 +28,7 @@ NO_KEY: Final = 8
 NO_SPARE_KEY: Final = "the owner's keyboard layout has no spare key for a character, so paste such text instead"
 _CHARACTER_KEYS: Final = frozenset({*range(10, 62), 65, 94, 97, 132})
 """The codes of the character keys of US, ISO and Japanese keyboards."""
+_DEAD_KEYS: Final = range(0xFE50, 0xFE70)
 _RIGHT_ALT: Final = 108
 _LOCKS: Final = frozenset({XK.XK_Caps_Lock, XK.XK_Shift_Lock, XK.XK_Num_Lock})
 _MODIFIERS: Final = (
@@ -260,23 +261,32 @@ def _bits(keymap: Keymap, modifiers: str) -> int:
     return sum({bits[letter] for letter in modifiers if letter in bits})
 
 
+def _is_command(keysym: int) -> bool:
+    return keysym in FUNCTION_KEYS and keysym not in _DEAD_KEYS
+
+
 def _find_physical(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPosition | None:
-    """Like `_find`, but without the characters that XKB adds to every layout, which an RDP client cannot pass on."""
-    key = _find(keymap, state, keysym, modifiers)
-    if key is None or keysym in FUNCTION_KEYS:
-        return key
-    lacks_alt_gr = key.modifiers & keymap.bit(LEVEL_3) and _RIGHT_ALT not in keymap.codes(LEVEL_3)
-    return key if key.code in _CHARACTER_KEYS and not lacks_alt_gr else None
+    """Like `_find`, but for an RDP target, which lacks the keys and many of the AltGr characters that XKB adds."""
+    if _is_command(keysym):
+        return _find(keymap, state, keysym, modifiers)
+    unavailable = 0 if _RIGHT_ALT in keymap.codes(LEVEL_3) else keymap.bit(LEVEL_3)
+    keys = _positions(keymap, state, keysym, modifiers)
+    usable = (key for key in keys if key.code in _CHARACTER_KEYS and not key.modifiers & unavailable)
+    return min(usable, key=lambda key: (key.modifiers & ~X.ShiftMask, key.code), default=None)
 
 
 def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPosition | None:
     """Find the key, group and modifiers that produce a keysym, preferring the active group."""
+    return next(_positions(keymap, state, keysym, modifiers), None)
+
+
+def _positions(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> Iterator[_KeyPosition]:
     wanted = _bits(keymap, modifiers)
     num_lock = state.locked & keymap.bit(XK.XK_Num_Lock)
     shift = wanted & X.ShiftMask
     others = wanted & ~X.ShiftMask
     # Each choice is the modifiers that select the level, and the modifiers that are held.
-    if keysym in FUNCTION_KEYS:  # Shift+Tab is the Tab key, although it produces another keysym
+    if _is_command(keysym):  # Shift+Tab is the Tab key, although it produces another keysym
         choices = [(0, wanted), (shift, wanted)]
     elif (
         others
@@ -289,5 +299,4 @@ def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _Key
         for code in keymap.codes(keysym):
             for selecting, held in choices:
                 if keymap.keysym(code, group, selecting | num_lock) == keysym:
-                    return _KeyPosition(code, group, held)
-    return None
+                    yield _KeyPosition(code, group, held)
