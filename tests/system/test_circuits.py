@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.access.actions import turn_off
 from node.home.data_directory import Home
 from node.sessions.recording.pause_control import screen_recorders
 from node.tor.control import open_control
@@ -87,8 +88,9 @@ async def test_connect_survives_a_closed_circuit_within_one_connection(folder, p
     assert (await typed(folder / "owner", "verify", "last"))["valid"]
 
 
-async def test_device_in_a_browser_moves_to_temporary_addresses_within_one_visit(folder, private_tor):
+async def test_device_in_a_browser_moves_to_temporary_addresses_within_one_visit(folder, private_tor, request):
     owner = unused_home(folder / "owner", private_tor)
+    request.addfinalizer(partial(turn_off, Home(owner)))  # the desktop outlives the listener
     await typed(owner, "init", "--insecure-plaintext-keys")
     await typed(owner, "access", "on", "--no-service")
     added = await typed(owner, "access", "add", "laptop", "--no-sandbox")
