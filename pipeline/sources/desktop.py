@@ -201,7 +201,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
     """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
     if shutil.which("pulseaudio") is None:
         raise NoSoundError(f"sound on a virtual desktop requires pulseaudio: {install_command('pulseaudio')}")
-    with _locked_directory("lucid-sound-") as folder:
+    with _locked_directory(_SPEAKER_PREFIX) as folder:
         door = os.path.join(folder, "native")
         command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
         command += ["--exit-idle-time=-1", "--use-pid-file=no"]

@@ -11,7 +11,7 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-SHOWN: Final[dict[str, float]] = {
+SYSTEM_FOLDERS: Final[dict[str, float]] = {
     "/usr": 3,
     **dict.fromkeys(("/bin", "/sbin", "/lib", "/lib32", "/lib64"), 2),
     **dict.fromkeys(("/etc", "/opt", "/usr/local", "/usr/etc", "/var/cache/fontconfig"), inf),
@@ -30,8 +30,8 @@ MountOption = tuple[str, ...]
 def system_options(secrets: Collection[Path]) -> Iterator[MountOption]:
     """Yield bubblewrap's options. `secrets` are resolved paths that are hidden whatever their permissions. Blocks."""
     private = {secret for secret in secrets if is_shown(secret) and os.path.exists(secret)}
-    for top, levels in SHOWN.items():
-        if os.path.dirname(top) not in SHOWN:
+    for top, levels in SYSTEM_FOLDERS.items():
+        if os.path.dirname(top) not in SYSTEM_FOLDERS:
             yield _show(Path(top))
         if not os.path.islink(top):
             private.update(_private_entries(top, levels))
@@ -42,14 +42,14 @@ def system_options(secrets: Collection[Path]) -> Iterator[MountOption]:
 
 def is_shown(path: Path) -> bool:
     """Return whether a path is in one of the system's directories."""
-    return any(map(path.is_relative_to, SHOWN))
+    return any(map(path.is_relative_to, SYSTEM_FOLDERS))
 
 
 def _private_entries(folder: str, levels: float) -> Iterator[Path]:
     if not levels or not os.path.isdir(folder):
         return
     try:
-        entries = [entry for entry in os.scandir(folder) if not entry.is_symlink() and entry.path not in SHOWN]
+        entries = [entry for entry in os.scandir(folder) if not entry.is_symlink() and entry.path not in SYSTEM_FOLDERS]
     except OSError:
         yield Path(folder)
         return
