@@ -9,6 +9,7 @@ from node.access.actions import AddedDevice, DeviceRequest, expiry_after, new_cr
 from node.access.calls import apply_changes
 from node.access.devices import AccessDevice, DeviceDesktop, Factor, editing
 from node.access.managing.presets import usual_rights
+from node.access.sandbox import prepare_transfers
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import Level
@@ -110,6 +111,8 @@ def change_device(home: Home, name: str, change: DeviceChange) -> ChangedDevice:
         if change.has_factor:
             factor, credential, password, totp_secret = new_credential(request)
             device = replace(device, factor=factor, credential=credential, last_step=0)
+        if change.application and device.desktop.is_sandboxed:
+            prepare_transfers(home, device.id)
         editor.put(device)
     changed = ChangedDevice(device, editor.record.link(device), password, totp_secret)
     try:

@@ -103,6 +103,7 @@ def test_desktop_is_changed_and_the_application_s_arguments_are_not_shown(home, 
     run("access", "change", "laptop", "--app", "xterm -T hunter2", "--layout", "de", "--storage", "2GB")
     (row,) = run("access")["devices"]
     assert (row["application"], row["layout"], row["storage_bytes"]) == ("xterm", "de", 2 * 10**9)
+    assert Path(row["home"]).is_dir()
     assert "hunter2" not in "".join(file.read_text() for file in LogFiles(home.admin_log).segments())
     run("access", "change", "laptop", "--app", "none", "--storage", "default")
     assert stored(home) == before
