@@ -48,6 +48,7 @@ with permanent_imports():
     from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 
+OWNER_LOGIN_S: Final = 20.0
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
 
 
@@ -144,8 +145,11 @@ async def _login_account(desktop: DeviceDesktop) -> str:
         owner = pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:  # a container may run under any user ID
         return ""
-    # An expired password must not lock out the owner, who alone could renew it.
-    return "" if await login_refusal(owner) else owner
+    # An expired password or a hanging login must not lock out the owner, who alone could repair it.
+    with trio.move_on_after(OWNER_LOGIN_S):
+        if not await login_refusal(owner):
+            return owner
+    return ""
 
 
 async def _run(command: list[str], output: int) -> int:

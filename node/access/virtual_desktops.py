@@ -4,6 +4,7 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field
+from math import inf
 from typing import Final
 
 import trio
@@ -19,6 +20,8 @@ from node.exits import UnavailableError, error_from_json
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
 
+FROZEN_S: Final = 300.0
+"""A desktop that does not describe itself within this time is ended, so that its device can get a new one."""
 _VARIABLES: Final = ("DISPLAY", "XAUTHORITY", "application")
 """`application` is the socket on which a desktop with one application offers to run it."""
 
@@ -144,7 +147,9 @@ class VirtualDesktops:
     async def _attend(self, channel: ParentChannel, desktop: _RunningDesktop) -> None:
         try:
             with desktop.scope:
+                desktop.scope.deadline = trio.current_time() + FROZEN_S
                 desktop.reply = await channel.receive() or {}
+                desktop.scope.deadline = inf
                 desktop.has_started.set()
                 await _wait_closed(channel)
         finally:

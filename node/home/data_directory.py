@@ -536,6 +536,11 @@ def sound_server() -> tuple[str | None, str | None]:
     return os.environ.get("PULSE_SERVER") or None, os.environ.get("XDG_RUNTIME_DIR") or None
 
 
+def unit_runtime_directory() -> str | None:
+    """Return the runtime directory of this process's systemd unit (RUNTIME_DIRECTORY), if it has one."""
+    return os.environ.get("RUNTIME_DIRECTORY") or None
+
+
 def notify_socket() -> str | None:
     """Return the socket for systemd's readiness notifications (NOTIFY_SOCKET), if there is one."""
     return os.environ.get("NOTIFY_SOCKET") or None

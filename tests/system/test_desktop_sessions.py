@@ -45,7 +45,7 @@ useradd --create-home --shell /bin/bash bob
 echo 'bob:a password' | chpasswd
 echo 'bob hard nproc 200' >>/etc/security/limits.conf
 echo 'LC_PAPER=C.UTF-8' >>/etc/default/locale
-echo 'export FROM_PROFILE=yes' >>/home/bob/.profile
+echo 'export FROM_PROFILE=yes' >>~bob/.profile
 """
 UPLOAD = """
 from pathlib import Path
@@ -93,7 +93,7 @@ async def test_account_gets_a_login_session_that_ends_with_its_device(offline_se
     server = offline_server
     words = ("access", "on", "contractor", "--account", "bob", "--level", "full")
     device = json.loads(server.container.lucid(*words, *OPTIONS))
-    out = server.path("/home/bob/out")
+    out = server.path("/home") / "bob/out"
 
     async def shell(guest, line):
         out.unlink(missing_ok=True)
@@ -139,11 +139,11 @@ async def test_units_of_0_4_work_and_are_upgraded_and_removed(offline_server):
     device = json.loads(server.container.lucid("access", "on", "contractor", "--account", "bob", *OPTIONS))
     await server.run("sh", "-euc", UNITS_OF_0_4)
     async with visiting(server, device) as guest:
-        assert await guest.runs("id -un >old", server.path("/home/bob/old")) == "bob\n"
+        assert await guest.runs("id -un >old", server.path("/home") / "bob/old") == "bob\n"
     await server.run(sys.executable, "-P", "-m", "node.access.desktops.unit_upgrade")
     await server.run("systemctl", "restart", ACCESS)
     async with visiting(server, device) as guest:
-        assert await guest.runs("cd ~/Transfers && ulimit -u >~/new", server.path("/home/bob/new")) == "200\n"
+        assert await guest.runs("cd ~/Transfers && ulimit -u >~/new", server.path("/home") / "bob/new") == "200\n"
     assert "/lucid-display@" in await server.run("sh", "-c", "cat /proc/$(pgrep Xvfb)/cgroup")
     server.container.lucid("access", "uninstall", "--home", HOME)
     assert not await server.run("pgrep", "Xvfb|xterm", check=False)

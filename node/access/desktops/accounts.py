@@ -4,7 +4,6 @@ The socket leads to a shell, which reads a script and then waits for more input.
 exits, and systemd ends the whole session. The units of 0.4.0 provide the same shell, but without PAM.
 """
 
-import os
 import re
 import shlex
 from base64 import b64encode
@@ -15,7 +14,6 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.access.desktops.processes import DESKTOP_MARK
 from node.access.devices import AccessDevice
 from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import account_socket, account_transfers
@@ -81,7 +79,7 @@ async def login_refusal(account: str) -> str:
 
 async def run_in_login(account: str, display: str, cookie: Path, command: Sequence[str]) -> LoginResult:
     """Run a command on a display. All that it has started ends with it, also on cancellation. Raises OSError."""
-    variables = [f"DISPLAY={display}", f"{DESKTOP_MARK}={os.environ.get(DESKTOP_MARK, '')}", *_ONLY_X11]
+    variables = [f"DISPLAY={display}", *_ONLY_X11]
     script = _SCRIPT.format(
         cookie=b64encode(cookie.read_bytes()).decode(),
         transfers=shlex.quote(str(account_transfers(account))),

@@ -19,7 +19,7 @@ from node.appliance.service import BOOTED
 from node.control.client import short_socket_path
 from node.exits import CommandError
 from node.files.file_lock import file_lock
-from node.home.data_directory import Home, set_variables
+from node.home.data_directory import Home, set_variables, unit_runtime_directory
 from node.net.nursery import bare_nursery
 from pipeline.clock import wall_ms
 
@@ -34,7 +34,7 @@ def runtime_directory() -> Iterator[None]:
     """Give this process and its programs a private directory that no cleaning of temporary files removes."""
     # logind empties /dev/shm when the user logs out, and systemd-tmpfiles spares a locked directory.
     fallback = _MEMORY if os.access(_MEMORY, os.W_OK) and not BOOTED.exists() else None
-    parent = os.environ.get("RUNTIME_DIRECTORY", fallback)
+    parent = unit_runtime_directory() or fallback
     with (
         tempfile.TemporaryDirectory(prefix="lucid-desktop-", dir=parent, ignore_cleanup_errors=True) as directory,
         file_lock(Path(directory)),
