@@ -56,7 +56,7 @@ sudo() {{
     case $1 in
         apt-get) shift 2; dpkg -s "$@" >/dev/null ;;
         adduser) "$@" --disabled-password --gecos '' ;;
-        *) HOME=/root "$@" --passphrase-file {PHRASE} ;;
+        *) env HOME=/root PATH=/usr/sbin:/usr/bin "$@" --passphrase-file {PHRASE} ;;
     esac
 }}
 """
@@ -202,7 +202,7 @@ async def test_own_machine_is_reached_after_a_reboot_and_keeps_its_windows(serve
         listener = server.container.show(ACCESS)["MainPID"]
         await server.run("nsenter", f"--target={listener}", "--mount", *AS_OWNER, "wc", "-c", *secrets.split())
         assert (await shell(f"kept=yes; cat {secrets}")).count("No such file") == 3
-        assert await shell("id -un; env | grep -ci credential; pgrep -c tor") == f"{USER}\n0\n0\n"
+        assert await shell("id -un; env | grep -ci credential; pgrep -c tor") == "nobody\n0\n0\n"
         await guest.click("#disconnect")
         await server.sealed(1)
 
