@@ -20,16 +20,26 @@ _SEPARATOR: Final = re.compile(r"[|&;()`\n]")
 _OPENBOX: Final = """\
 <openbox_config xmlns="http://openbox.org/3.4/rc">
   <desktops><number>1</number></desktops>
+  <theme><animateIconify>no</animateIconify></theme>
   <keyboard/>
-  <mouse><context name="Client">
-    <mousebind button="Left" action="Press"><action name="Focus"/><action name="Raise"/></mousebind>
-  </context></mouse>
+  <mouse>
+    <context name="Client">
+      <mousebind button="Left" action="Press"><action name="Focus"/><action name="Raise"/></mousebind>
+    </context>
+    <context name="Root">
+      <mousebind button="Left" action="Press">
+        <action name="ForEach"><iconified>yes</iconified><then><action name="Focus"/></then></action>
+      </mousebind>
+    </context>
+  </mouse>
   <applications>
     <application class="*"><decor>no</decor><focus>yes</focus></application>
     <application type="normal"><maximized>yes</maximized></application>
   </applications>
 </openbox_config>"""
-"""Without a window manager, dialogs would get no focus, and the window would not follow the display's size."""
+"""Without a window manager, dialogs would get no focus, and the window would not follow the display's size.
+A click on the background brings back a window that has minimised itself.
+"""
 _SESSION: Final = """
 trap 'ready=yes' USR1
 trap 'exit 143' TERM
@@ -47,17 +57,17 @@ the display or its own parent ends, because without a sandbox nothing else would
 
 
 def application_name(command: str) -> str:
-    """Return the name of the program that a shell command starts. Raises UsageError."""
-    return os.path.basename(_program(command))
+    """Return the name of each program that a shell command starts. Raises UsageError."""
+    return " && ".join(dict.fromkeys(map(os.path.basename, _programs(command))))
 
 
 def check_application(command: str) -> None:
     """Raise UsageError or UnavailableError unless a command can be a desktop's only application."""
-    program = _program(command)
-    if "/" in program and not os.path.isabs(program):
-        raise UsageError(f"the application {program} has a relative path: give its name or its full path")
-    if shutil.which(program) is None:
-        raise UnavailableError(f"the application {program} is not installed: install it, or choose another")
+    for program in _programs(command):
+        if "/" in program and not os.path.isabs(program):
+            raise UsageError(f"the application {program} has a relative path: give its name or its full path")
+        if shutil.which(program) is None:
+            raise UnavailableError(f"the application {program} is not installed: install it, or choose another")
     if problem := missing_program(("openbox", "openbox")):
         raise UnavailableError(problem)
 
@@ -72,6 +82,14 @@ def application_session(command: str, *, is_marked: bool) -> list[str]:
     return [*bus, *shell, FRESH_DESKTOP if is_marked else "sh", _OPENBOX, command]
 
 
+def _programs(command: str) -> list[str]:
+    """Return the programs of commands that are joined by `&&`."""
+    unquoted = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), command)
+    if (joint := unquoted.find("&&")) < 0:
+        return [_program(command)]
+    return [_program(command[:joint]), *_programs(command[joint + 2 :])]
+
+
 def _program(command: str) -> str:
     words = shlex.shlex(command, posix=True, punctuation_chars="<>")
     words.whitespace_split, words.commenters = True, ""
@@ -83,6 +101,6 @@ def _program(command: str) -> str:
         raise UsageError("the application's command names no program: give one, such as mousepad")
     if _SEPARATOR.search(_QUOTED.sub("", command)):
         raise UsageError(
-            "the application must be one command, which the proof names: quote | & ; ( ) in arguments, or use a script"
+            "the application must be one command, or several joined by &&: quote | & ; ( ), or use a script"
         )
     return programs[0]
