@@ -105,6 +105,7 @@ class Gateway:
             await visitor.act(*SHORTCUTS, ENTER, ["t", "~."], ENTER, ["t", text], ENTER)
             await awaited("typed text", lambda: self.has_received(text))
             assert await visitor.run("xprop", "-root", "_NET_CLIENT_LIST") == windows
+            await awaited("picture of the target", lambda: shows_red(visitor))
             assert visitor.lost_keys()["total"] == 0
             assert not processes_with(SECRET)
             shown = await visitor.run("xwininfo", "-root", "-tree") + repr(visitor.guest.seen)
@@ -132,8 +133,15 @@ def gateway(tmp_path):
     return Gateway(tmp_path)
 
 
+async def shows_red(visitor):
+    """Return whether the guest's desktop shows the colour of the target's terminal."""
+    program = "from PIL import ImageGrab; print(*ImageGrab.grab().getpixel((400, 300))[:3])"
+    red, green, blue = map(int, (await visitor.run(sys.executable, "-c", program)).split())
+    return red > 200 and green + blue < 60
+
+
 def terminal(gateway, display):
-    xterm = ["xterm", "-display", display, "-geometry", "100x40+0+0"]
+    xterm = ["xterm", "-display", display, "-bg", "red", "-geometry", "100x40+0+0"]
     return child(["env", "LC_ALL=C.UTF-8", *xterm, "-e", "tee", str(gateway.typed)])
 
 
@@ -184,7 +192,8 @@ async def ssh_target(gateway):
     (folder / "passwd").write_text(f"ann:*:1000:1000::{folder}:/bin/sh\n")
     (folder / "group").write_text("ann:x:1000:\n")
     (folder / "sshd.conf").write_text(
-        f"HostKey {folder}/host\nAuthorizedKeysFile {folder}/authorized\nStrictModes no\nForceCommand tee typed\n"
+        f"HostKey {folder}/host\nAuthorizedKeysFile {folder}/authorized\nStrictModes no\n"
+        "ForceCommand printf '\\033]11;red\\007'; tee typed\n"
     )
     server = ["bwrap", "--die-with-parent", "--unshare-all", "--unshare-user", "--uid", "1000", "--gid", "1000"]
     server += ["--ro-bind", "/", "/", "--dev", "/dev", "--bind", str(folder), str(folder)]
