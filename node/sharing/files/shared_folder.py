@@ -139,7 +139,7 @@ class SharedFiles:
 
         `room` returns the size of the largest upload that may be stored now, and may block.
         """
-        self._room = room
+        self._upload_room = room
         self._desktop = desktop
         self._offers_folders = offers_folders
         self._folder_uploads = FolderUploads(folder)
@@ -328,8 +328,8 @@ class SharedFiles:
         """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
         name, size = upload.name, upload.size
         with _translate_os_errors("written"):
-            if self._room and size > self._room():
-                raise FileRefusedError("the desktop has no room for this file: delete some files there")
+            if self._upload_room and size > self._upload_room():
+                raise FileRefusedError("this file exceeds the desktop's storage limit: delete some files there")
             self.folder.mkdir(parents=True, exist_ok=True)
             if upload.directory == []:
                 return PartialUpload(self.folder, name, size), ()
