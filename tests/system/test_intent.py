@@ -292,25 +292,24 @@ async def test_share_applies_frame_rate_and_audit_settings(folder):
 
 
 async def test_pause_disconnects_rdp_client_and_reports_reason(folder, walls):
-    files = folder / "files"
     async with (
         two_nodes(folder) as (owner, guest, _),
         virtual_display(1100, 800) as display,
         window_manager(display),
-        program(owner, "share", "--rdp", "--files", str(files), "--allow", "keyboard") as sharing,
+        program(owner, "share", "--rdp", "--allow", "keyboard") as sharing,
     ):
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with program(guest, "connect", invitation, "--rdp") as visit:
-            freerdp, eyes = (await visit.until(f"{FREERDP} /v:")).split(), GuestScreen(display, files, "Transfers")
+            freerdp, eyes = (await visit.until(f"{FREERDP} /v:")).split(), GuestScreen(display, folder)
             async with eyes.client(*freerdp):
                 await typed(owner, "pause")
                 await visit.until("paused the recording")
                 await sharing.until("has disconnected.")
-                await eyes.types("touch Transfers/unrecorded")
+                await eyes.types(f"touch {folder}/unrecorded")
                 await typed(owner, "resume")
                 with within(lambda: "the client has not come back"):
-                    while not (files / "back").exists():
-                        await eyes.types("touch Transfers/back")
+                    while not (folder / "back").exists():
+                        await eyes.types(f"touch {folder}/back")
                         with trio.move_on_after(RESUME_S + 2):  # its input resumes only after a pause in typing
-                            await awaited("the command", (files / "back").exists)
-        assert not (files / "unrecorded").exists()
+                            await awaited("the command", (folder / "back").exists)
+        assert not (folder / "unrecorded").exists()

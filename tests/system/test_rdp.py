@@ -49,9 +49,8 @@ trio.run(main)
 class GuestScreen:
     """The guest's display, on which the RDP client runs."""
 
-    def __init__(self, display: str, folder: Path, remote: str = "") -> None:
-        """`remote` is the path of `folder` in the desktop's sandbox."""
-        self._display, self._folder, self._remote = display, folder, remote or folder
+    def __init__(self, display: str, folder: Path) -> None:
+        self._display, self._folder = display, folder
 
     async def xdotool(self, *what: str) -> None:
         await trio.run_process(["env", f"DISPLAY={self._display}", "xdotool", *what])
@@ -68,7 +67,7 @@ class GuestScreen:
             with within(lambda: f"{command[0]} types nothing"):
                 while not there.exists():
                     await self.xdotool("mousemove", "550", "400", "click", "1")
-                    await self.types(f"touch {self._remote}/{there.name}")
+                    await self.types(f"touch {there}")
                     with trio.move_on_after(RESUME_S + 2):  # after a reconnection, input resumes only after a pause
                         await awaited("first command", there.exists)
             yield
@@ -136,7 +135,7 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
             await connected(net)
             owner, guest = net.nodes[1], net.nodes[2]
             eyes = GuestScreen(display, folder)
-            async with program(owner.home.path, "share", "--rdp", "--no-sandbox", "--allow", "keyboard") as sharing:
+            async with program(owner.home.path, "share", "--rdp", "--allow", "keyboard") as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--rdp") as visiting:
                     freerdp = (await visiting.until(f"{FREERDP} /v:")).split()

@@ -8,12 +8,10 @@ import pytest
 import trio
 
 from node.testbed.cli_runner import command
-from pipeline.sources.x11.display import entries
 from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.test_desk import program
 from tests.system.test_link import folder, unused_home
 from tests.system.waiting import awaited
-from tests.windowed import xdotool
 
 __all__ = ["folder", "walls"]
 
@@ -27,35 +25,30 @@ async def trail(home, *options):
 
 
 @pytest.mark.parametrize("has_strace", [True, False])
-async def test_fresh_desktop_records_programs_and_files_or_a_gap(folder, private_tor, walls, has_strace, monkeypatch):
+async def test_fresh_desktop_records_programs_and_files_or_a_gap(folder, private_tor, walls, has_strace):
     home = unused_home(folder / "owner", private_tor)
     (folder / "passphrase").write_text("correct horse battery\n")
     passphrase = "--passphrase-file", str(folder / "passphrase")
-    (shared := folder / "shared").mkdir()
-    (shared / "report").touch()
+    # A stand-in for the terminal acts once the recording has started.
+    (folder / "xterm").write_text(
+        "#!/bin/sh\ncd; until [ -e go ]; do sleep 0.2; done; cp report copy; mkdir done; exec sleep 600\n"
+    )
+    (folder / "xterm").chmod(0o700)
+    (folder / "report").touch()
     if not has_strace:
         (folder / "strace").symlink_to(shutil.which("false"))
-    settings = {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "DISPLAY": "", "TMPDIR": str(folder)}
+    settings = {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "DISPLAY": ""}
     settings["PATH"] = f"{folder}:{os.environ['PATH']}"
-    async with program(
-        home, "share", "--fresh", "--audit-files", "--files", str(shared), *passphrase, **settings
-    ) as share:
+    async with program(home, "share", "--fresh", "--audit-files", *passphrase, **settings) as share:
         await share.until("The link is reachable now")
-        (cookies,) = folder.glob("lucid-x-*/keys")
-        monkeypatch.setenv("XAUTHORITY", str(cookies))
-        display = f":{next(entries(cookies.read_bytes())).number.decode()}"
-
-        async def has_worked():
-            await xdotool(display, "type", "cd ~/Transfers; cp report copy; mkdir done\n")
-            return (shared / "done").exists()
-
-        await awaited("the shell's work", has_worked)
+        (folder / "go").touch()
+        await awaited("the shell's work", (folder / "done").exists)
         assert await share.interrupt() == 0
     events = await trail(home, *passphrase)
     files = {(event["name"], event["path"], event["write"]) for event in events if event["k"] == "file"}
     gaps = {event.get("source") for event in events if event["k"] == "gap"} & {"files", "programs"}
     if has_strace:
-        assert {("cp", "/media/transfers/report", False), ("cp", "/media/transfers/copy", True)} <= files
+        assert {("cp", f"{folder}/report", False), ("cp", f"{folder}/copy", True)} <= files
         assert "cp" in [event["name"] for event in events if event["k"] == "program"]
         assert gaps == set()
     else:

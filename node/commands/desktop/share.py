@@ -79,8 +79,9 @@ def define_share(parser: CommandParser) -> None:
         "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
         "At a terminal you admit each guest and choose what they may do, and you can withdraw that at any time. "
         "Type `help` while sharing to list the commands. `lucid-node shares` does the same from any terminal.",
-        "The programs of a fresh desktop run in a sandbox that hides your files, this machine's other processes and "
-        "Lucid's data directory, and in which `sudo` and `su` do not work.",
+        "The programs of a fresh desktop run as you, in a sandbox that hides this machine's other processes and "
+        "Lucid's data directory, and in which `sudo` and `su` do not work. They can read and change your files. "
+        "The sandbox of --app also hides your files, except for the directory of --files.",
         examples=[
             "lucid-node share --link",
             "lucid-node share",

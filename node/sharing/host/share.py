@@ -146,10 +146,11 @@ async def _open_display(
         await stack.enter_async_context(virtual_speaker())
     is_traced = (request.audit_programs or request.audit_files) and not request.no_sandbox
     trace = DesktopTrace(files=request.audit_files) if is_traced else None
-    application, sandboxed = None, not request.no_sandbox
-    named = Path(request.files) if request.files else None
-    folders = stack.enter_context(guest_folders(home.path, named, observer.say)) if sandboxed else None
+    application, folders, sandboxed = None, None, not request.no_sandbox
     if request.app:
+        if sandboxed:
+            named = Path(request.files) if request.files else None
+            folders = stack.enter_context(guest_folders(home.path, named, observer.say))
         session = application_session(request.app, is_marked=sandboxed)
         run, trace = await prepare_session(
             session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed, folders=folders
@@ -159,13 +160,7 @@ async def _open_display(
         )
     else:
         desktop = fresh_desktop(
-            name,
-            home.path,
-            observer.warn,
-            maximised=resizer is not None,
-            trace=trace,
-            sandboxed=sandboxed,
-            folders=folders,
+            name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=sandboxed
         )
         trace = await stack.enter_async_context(desktop)
     if folders is None:

@@ -2,8 +2,9 @@
 
     X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
 
-node/sharing/sandbox decides what the programs can reach. On a system without a sandbox, the control sockets of all data
-directories still refuse them (node/control/guest_processes).
+Programs run as the owner and can access the owner's files, but not Lucid's processes or data directory, and `sudo` does
+not work. Even without a sandbox, the control sockets of all data directories refuse them
+(node/control/guest_processes).
 """
 
 import os
@@ -23,7 +24,13 @@ from Xlib.protocol.event import ClientMessage
 from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
-from node.sharing.sandbox.bubblewrap import display_warning, private_folders, sandbox_problem, wrap_command
+from node.sharing.sandbox.bubblewrap import (
+    display_warning,
+    private_folders,
+    sandbox_problem,
+    wrap_command,
+    wrap_with_owners_files,
+)
 from node.sharing.sandbox.guest_folders import GuestFolders
 from node.sharing.workspace.restarts import RunSession, keep_running
 from node.sharing.workspace.root_window import paint
@@ -85,7 +92,6 @@ async def fresh_desktop(
     maximised: bool = False,
     trace: DesktopTrace | None = None,
     sandboxed: bool = True,
-    folders: GuestFolders | None = None,
 ) -> AsyncIterator[DesktopTrace | None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
@@ -93,7 +99,7 @@ async def fresh_desktop(
     UnavailableError or NoDisplayError.
     """
     session = session_command(is_marked=sandboxed)
-    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed, folders=folders)
+    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed)
 
     async def report(reason: str) -> None:
         warn(f"The desktop could not start, and will be tried again: {reason}")
@@ -114,9 +120,12 @@ async def prepare_session(
     *,
     trace: DesktopTrace | None,
     sandboxed: bool,
-    folders: GuestFolders | None,
+    folders: GuestFolders | None = None,
 ) -> tuple[RunSession, DesktopTrace | None]:
-    """Return the function that runs a session's command on an empty display, and `trace` if it can be traced."""
+    """Return the function that runs a session's command on an empty display, and `trace` if it can be traced.
+
+    With `folders`, the sandbox is the strict one, which has these instead of the owner's files.
+    """
     wall = await _choose_sandbox(display, home, folders, warn, is_wanted=sandboxed)
     if trace is not None and (not wall or await sandbox_problem([*trace.command(), *wall])):
         warn(NOT_TRACED)
@@ -190,13 +199,18 @@ async def _choose_sandbox(
         return []
     wall = await trio.to_thread.run_sync(_sandbox_command, display, home, folders)
     if problem := await sandbox_problem(wall):
-        warn(f"This desktop has no sandbox, so its programs can access your files and outlive it: {problem}")
+        warn(
+            "This desktop has no sandbox. Its programs may outlive it, and "
+            f"can access your files and this node's: {problem}"
+        )
         return []
-    if warning := display_warning():
+    if folders and (warning := display_warning()):
         warn(warning)
     return wall
 
 
 def _sandbox_command(display: str, home: Path, folders: GuestFolders | None) -> list[str]:
-    guest_home, transfers = (folders.home, folders.transfers) if folders else (None, None)
-    return wrap_command(display, Path(authority()), guest_home, transfers, private_folders(home), speaker_socket())
+    if folders is None:
+        return wrap_with_owners_files(home)
+    secrets = private_folders(home)
+    return wrap_command(display, Path(authority()), folders.home, folders.transfers, secrets, speaker_socket())

@@ -1,7 +1,8 @@
 """Builds the command of a sandbox, and finds out why a system refuses it.
 
-A sandbox has the system's files read-only, the network, one display, a home directory and a transfer directory. The
-kernel ends all of its programs together with the process that started it.
+The strict sandbox of devices and single applications has the system's files read-only, the network, one display, a home
+directory and a transfer directory. That of a fresh desktop also has the owner's files. The kernel ends all programs of
+either together with the process that started it.
 """
 
 import locale
@@ -13,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from node.appliance.access_units import SOCKETS
 from node.home.data_directory import Home
 from node.sharing.sandbox.abstract_sockets import (
     SLIRP_RESOLVER,
@@ -32,6 +34,7 @@ TRANSFERS: Final = "/media/transfers"
 _NOBODY: Final = 65534
 """The user inside. Root's files appear as this user's too, and ssh refuses configuration files of anyone else."""
 _TEMPORARY: Final = ("/tmp", "/var/tmp", "/dev/shm", "/run/user")  # noqa: S108
+_RUNTIME: Final = "/run/user"
 _MEMORY_SHARE: Final = 8
 """Each temporary directory may take one part in so many of the machine's memory."""
 _X_SOCKET: Final = "/tmp/.X11-unix/X"  # noqa: S108 - the path that X prescribes
@@ -42,7 +45,7 @@ _PROFILE: Final = "abi <abi/4.0>, profile lucid-bwrap /usr/bin/bwrap flags=(unco
 def wrap_command(
     display: str, cookies: Path, home: Path | None, transfers: Path | None, secrets: Collection[Path], sound: str = ""
 ) -> list[str]:
-    """Return the command prefix that runs a command in a sandbox. Blocks. Raises OSError.
+    """Return the command prefix that runs a command in the strict sandbox. Blocks. Raises OSError.
 
     `cookies` is the Xauthority file in a virtual display's private directory, which gets the sandbox's own files too.
     `sound` is the socket of a private sound server. Without `home`, the sandbox gets one that ends with the display.
@@ -56,7 +59,7 @@ def wrap_command(
         "HOME": GUEST_HOME,
         "SHELL": "/bin/bash",
         "LANG": language if language.lower().endswith(("utf-8", "utf8")) else "C.UTF-8",
-        "XDG_RUNTIME_DIR": "/run/user",
+        "XDG_RUNTIME_DIR": _RUNTIME,
     }
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     options = [
@@ -75,6 +78,19 @@ def wrap_command(
     ]
     words = (word for group in options for word in group)
     return python_command("node.sharing.sandbox.abstract_sockets", barrier, "bwrap", *words)
+
+
+def wrap_with_owners_files(home: Path) -> list[str]:
+    """Return the command prefix of a sandbox that hides only other processes, Lucid's data and the owner's services."""
+    command = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
+    if os.path.isdir(_RUNTIME):
+        command += ["--tmpfs", _RUNTIME, "--perms", "0700", "--dir", f"{_RUNTIME}/{os.getuid()}"]
+    # The sockets of the devices' desktops would start programs outside the sandbox.
+    hidden = set(filter(os.path.isdir, (*private_folders(home), SOCKETS)))
+    for folder in sorted(hidden):
+        if hidden.isdisjoint(folder.parents):
+            command += ["--tmpfs", str(folder)]
+    return [*command, "--"]
 
 
 def _display(display: str, cookies: Path, barrier: SocketBarrier) -> Iterator[MountOption]:

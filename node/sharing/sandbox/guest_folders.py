@@ -1,4 +1,4 @@
-"""The directories of a fresh desktop's sandbox. They are in the owner's downloads, so that the guests' work is kept."""
+"""The directories of the sandbox of `share --app`. They are in the owner's downloads, to keep the guests' work."""
 
 import os
 import shutil
@@ -19,7 +19,7 @@ _AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
 
 @dataclass(frozen=True, slots=True)
 class GuestFolders:
-    """What the programs of a fresh desktop can write to."""
+    """What a shared application can write to."""
 
     home: Path
     transfers: Path

@@ -111,7 +111,17 @@ async def test_full_sandbox_can_clean_up_and_is_ended_only_if_it_grows(tmp_path,
             space.enforce(warnings.append)
 
 
-def test_fresh_desktop_leaves_only_the_guests_work(tmp_path, monkeypatch):
+def test_fresh_desktop_has_the_owners_files_but_not_the_desktop_services(tmp_path, monkeypatch):
+    for name in ("data", "sockets", "work"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "file").write_text(name)
+    monkeypatch.setattr(bubblewrap, "SOCKETS", tmp_path / "sockets")
+    command = [*bubblewrap.wrap_with_owners_files(tmp_path / "data"), "sh", "-c", "cat */file >seen"]
+    subprocess.run(command, cwd=tmp_path, check=True)
+    assert (tmp_path / "seen").read_text() == "work"
+
+
+def test_shared_application_leaves_only_the_guests_work(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     said = []

@@ -15,7 +15,6 @@ from node.exits import UnavailableError
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.host import virtual_desktop
 from node.sharing.host.virtual_desktop import fresh_desktop
-from node.sharing.sandbox.guest_folders import GuestFolders
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import awaited, within
@@ -29,13 +28,11 @@ from node.sharing.host.virtual_desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 from tests.injecting import play
-from node.sharing.sandbox.guest_folders import GuestFolders
-guest = Path(sys.argv[1]).with_name("guest")
 async def main():
     async with (
         virtual_speaker(),
         virtual_display(640, 400) as display,
-        fresh_desktop(display, Path(sys.argv[1]), print, folders=GuestFolders(guest, guest)),
+        fresh_desktop(display, Path(sys.argv[1]), sys.exit),
     ):
         hands = X11InputInjector(display)
         while True:  # the first lines come before the terminal
@@ -56,15 +53,12 @@ def walls() -> None:
 
 @pytest.mark.system
 async def test_guest_programs_are_sandboxed_and_die_with_the_owner(walls: None, tmp_path: Path) -> None:
-    home, fifo = tmp_path / "home", tmp_path / "guest/said"
-    fifo.parent.mkdir()
+    home, fifo = tmp_path / "home", tmp_path / "said"
     home.mkdir()
     (home / "vault").touch()
     os.mkfifo(fifo)
-    script = (
-        f"ls -A {home} {__file__} | wc -l; ls -d /proc/[1-9]* | wc -l; pactl list short sinks; exec setsid sleep 600"
-    )
-    typed = f"mkdir once && ({script}) > said &"
+    script = f"ls -A {home} | wc -l; ls -d /proc/[1-9]* | wc -l; pactl list short sinks; exec setsid sleep 600"
+    typed = f"mkdir {tmp_path}/once && ({script}) > {fifo} &"
     async with child([sys.executable, "-c", OWNER, str(home), typed]) as owner:
         async with trio.lowlevel.FdStream(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)) as heard:
             output = b""
@@ -88,12 +82,12 @@ async def test_terminal_pastes_the_clipboard(shortcut: str, tmp_path: Path) -> N
     (tmp_path / "home").mkdir()
     async with (
         virtual_display(640, 400) as display,
-        fresh_desktop(display, tmp_path / "home", print, folders=GuestFolders(tmp_path, tmp_path)),
+        fresh_desktop(display, tmp_path / "home", print),
         trio.open_nursery() as nursery,
     ):
         clipboard = await trio.to_thread.run_sync(X11Clipboard, display)
         nursery.start_soon(clipboard.watch, lambda: False, print)
-        await clipboard.put(f"touch {pasted} || touch ~/pasted")
+        await clipboard.put(f"touch {pasted}")
 
         async def paste() -> bool:
             await xdotool(display, "key", shortcut, "sleep", 0.3, "key", "Return")
@@ -118,7 +112,7 @@ Path(sys.argv[3]).write_text("\\n".join(outcomes))
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("case", ["no bubblewrap", "no sandbox"])
+@pytest.mark.parametrize("case", ["sandbox", "no bubblewrap", "no sandbox"])
 async def test_guest_cannot_reach_control_sockets_unless_the_owner_chose_that(
     case: str, walls: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -144,8 +138,8 @@ async def test_guest_cannot_reach_control_sockets_unless_the_owner_chose_that(
             said = await awaited("the caller's outcome", lambda: outcome.exists() and outcome.read_text())
             assert await trio.to_thread.run_sync(ask, other, "call") == {"answer": "obeyed"}
         nursery.cancel_scope.cancel()
-    assert said.split("\n") == ["1", "obeyed" if case == "no sandbox" else FROM_GUEST]
-    assert len(warnings) == 1
+    assert said.split("\n") == ["0" if case == "sandbox" else "1", "obeyed" if case == "no sandbox" else FROM_GUEST]
+    assert len(warnings) == (case != "sandbox")
 
 
 async def _next(heard: trio.lowlevel.FdStream) -> bytes:
