@@ -10,7 +10,7 @@ import select
 import signal
 import socket
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -37,7 +37,8 @@ with permanent_imports():
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
     from node.sharing.application.command import application_session
-    from node.sharing.application.runs import offer_runs
+    from node.sharing.application.notice import offer_restart
+    from node.sharing.application.runs import OVERFULL, offer_runs
     from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
@@ -49,6 +50,7 @@ with permanent_imports():
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 
 OWNER_LOGIN_S: Final = 20.0
+_OVERFULL_NOTICE: Final = "Your programs were closed for exceeding the storage limit. Start again and delete files."
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
 
 
@@ -80,8 +82,6 @@ async def _show(
         nursery.start_soon(_end_with_display, display, lifetime)
         run = await _session(home, order, desktop, display)
         variables = {"DISPLAY": display, "XAUTHORITY": authority()}
-        if desktop.is_sandboxed and "trial" not in order:
-            nursery.start_soon(_end_when_overfull, home, order["device"], desktop, lifetime)
         if "trial" in order:
             status, output = await run_once(run)
             if status:
@@ -99,11 +99,6 @@ async def _show(
 
 async def _end_on_signal(signals: AsyncIterator[int], lifetime: DesktopLifetime) -> None:
     await anext(signals)
-    lifetime.end()
-
-
-async def _end_when_overfull(home: Home, device: str, desktop: DeviceDesktop, lifetime: DesktopLifetime) -> None:
-    await limit_storage(home, device, desktop.storage_bytes)
     lifetime.end()
 
 
@@ -134,7 +129,33 @@ async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: s
         return partial(_run, [*own, *session])
     device = None if "trial" in order else order["device"]
     sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order["hidden"])
-    return partial(_run, [*sandbox, *session])
+    run = partial(_run, [*sandbox, *session])
+    if device is None:
+        return run
+    limited = partial(_run_within_limit, home, device, desktop.storage_bytes, run)
+    return limited if desktop.application else partial(_restart_when_overfull, display, limited)
+
+
+async def _run_within_limit(home: Home, device: str, limit: int | None, run: RunSession, output: int) -> int:
+    status = OVERFULL
+
+    async def watch() -> None:
+        await limit_storage(home, device, limit)
+        nursery.cancel_scope.cancel()
+
+    async with bare_nursery() as nursery:
+        nursery.start_soon(watch)
+        status = await run(output)
+        nursery.cancel_scope.cancel()
+    return status
+
+
+async def _restart_when_overfull(display: str, run: RunSession, output: int) -> int:
+    """Leave the reason on the display, where a guest who is away finds it too."""
+    with suppress(NoDisplayError):  # the desktop ends with its display
+        while (status := await run(output)) == OVERFULL:
+            await offer_restart(display, _OVERFULL_NOTICE)
+    return status
 
 
 async def _login_account(desktop: DeviceDesktop) -> str:

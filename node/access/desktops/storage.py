@@ -7,6 +7,7 @@ sandbox can still save small files and delete any, so its programs stay open. On
 import os
 import resource
 import shutil
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -30,6 +31,9 @@ MEASURE_S: Final = 120.0
 _REST_FACTOR: Final = 10
 """A measurement is followed by a pause that is so many times as long."""
 _BLOCK_BYTES: Final = 4096
+_FITS_DEFAULT: Final = "fits-default-limit"
+"""Marks a directory that was once below half the default limit. Only then does that apply, because a home from 0.4.0
+may have any size."""
 
 
 class SandboxStorage:
@@ -44,7 +48,13 @@ class SandboxStorage:
 
     def set_limit(self, limit: int | None) -> None:
         """Change the limit. None stands for the default."""
-        self._limit = DEFAULT_LIMIT_BYTES if limit is None else limit
+        self._chosen_limit = limit
+
+    @property
+    def _limit(self) -> int:
+        if self._chosen_limit is not None:
+            return self._chosen_limit
+        return DEFAULT_LIMIT_BYTES if (self._folder / _FITS_DEFAULT).exists() else sys.maxsize
 
     def command(self) -> list[str]:
         """Return the command prefix that limits a sandbox's files until the first measurement."""
@@ -62,6 +72,9 @@ class SandboxStorage:
     def enforce(self, warn: Callable[[str], None]) -> int:
         """Apply the limit to the running programs, and return the room. Raises UnavailableError if they must end."""
         used = self._used()
+        if used < DEFAULT_LIMIT_BYTES // 2:
+            with suppress(OSError):  # it exists, or the disk is full and the next measurement tries again
+                (self._folder / _FITS_DEFAULT).touch(0o600, exist_ok=False)
         allowance = self._allowance(used)
         self._limit_files(max(allowance if used < allowance else 0, SMALL_FILE_BYTES))
         if used >= self._limit:
@@ -74,7 +87,7 @@ class SandboxStorage:
             self._full_at = used
             warn(f"the sandbox can save no large files, because it stores {size(used)} {cause}")
         elif used > self._full_at + GRACE_BYTES:
-            raise UnavailableError(f"the desktop was ended, because its sandbox has grown to {size(used)} {cause}")
+            raise UnavailableError(f"its programs were ended, because the sandbox has grown to {size(used)} {cause}")
         return allowance - used
 
     async def watch(self, enforce: Callable[[], int]) -> None:

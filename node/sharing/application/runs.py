@@ -5,14 +5,19 @@ application, so that it cannot outlive a recorder that crashes.
 """
 
 import os
+import signal
 import tempfile
 from contextlib import suppress
+from typing import Final
 
 import trio
 
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.workspace.restarts import RunSession
+
+OVERFULL: Final = -signal.SIGXFSZ
+"""The status of a run that was ended for exceeding its storage limit."""
 
 
 async def run_silently(run: RunSession) -> int:

@@ -12,6 +12,7 @@ import trio
 
 from node.net.nursery import bare_nursery
 from node.sharing.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
+from node.sharing.application.runs import OVERFULL
 from node.sharing.host.desktop import SharedDesktop
 from pipeline.sources.x11.display import NoDisplayError
 
@@ -85,4 +86,6 @@ def _is_recorded(desktop: SharedDesktop) -> bool:
 def _describe(status: int | None) -> str:
     if status is None:
         return "was stopped, because no guest was connected"
+    if status == OVERFULL:
+        return "was stopped, because it exceeded the storage limit"
     return f"has failed with exit status {status}" if status else "has ended"

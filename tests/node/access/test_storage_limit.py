@@ -1,0 +1,91 @@
+"""What a device's guest and the owner see of the sandbox's storage limit."""
+
+import json
+import random
+
+import pytest
+import trio
+
+from node.access.desktops import storage
+from node.access.desktops.storage import GRACE_BYTES, SandboxStorage
+from node.access.devices import DeviceDesktop
+from node.access.sandbox import prepare_transfers
+from node.sharing.connections.guest_rights import Level
+from node.sharing.guest.link_guest import LinkConnector
+from node.sharing.protocol import SharingMessageKind as Kind
+from tests.node.access.application_guest import RESTART, ApplicationGuest, visiting
+from tests.node.access.machine import GUEST, add, alerts, new_home, running
+from tests.node.sharing.test_virtual_desktop import walls
+from tests.system.waiting import awaited
+
+__all__ = ["walls"]
+
+pytestmark = pytest.mark.component
+
+MEGABYTE = random.Random(0).randbytes(10**6)
+
+
+def test_default_limit_spares_a_large_home_from_before_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(storage, "DEFAULT_LIMIT_BYTES", 10**6)
+    monkeypatch.setattr(storage, "SPARED_BYTES", 0)
+    warnings = []
+    (work := tmp_path / "work").write_bytes(2 * MEGABYTE)
+    assert SandboxStorage(tmp_path, None).enforce(warnings.append) > 10**6
+    assert SandboxStorage(tmp_path, 10**6).room() < 0 < SandboxStorage(tmp_path, None).room()
+    work.unlink()
+    assert 0 < SandboxStorage(tmp_path, None).enforce(warnings.append) <= 10**6
+    assert not warnings
+    work.write_bytes(2 * MEGABYTE)
+    assert SandboxStorage(tmp_path, None).enforce(warnings.append) < 0
+
+
+def full_device(tmp_path, **desktop):
+    home = new_home(tmp_path / "home")
+    added = add(home, rights=Level.FULL.rights, desktop=DeviceDesktop(storage_bytes=2 * 10**6, **desktop))
+    files = prepare_transfers(home, added.device.id).with_name("home")
+    (files / "large").write_bytes(3 * MEGABYTE)
+    return home, added, files
+
+
+async def alerted(home, name, words):
+    await awaited(words, lambda: any(alert == name and words in says for alert, says in alerts(home)))
+
+
+async def overfill(home, files):
+    await alerted(home, "SandboxFull", "“laptop”: the sandbox can save no large files")
+    (files / "larger").write_bytes((GRACE_BYTES // 10**6 + 1) * MEGABYTE)
+    await alerted(home, "SandboxFull", "its programs were ended")
+
+
+async def test_guest_of_a_full_sandbox_is_told_and_can_delete_files(tmp_path, walls):
+    home, added, files = full_device(tmp_path)
+
+    async def offer_upload():
+        async with LinkConnector(link, GUEST, machine.dial).open() as (socket, _):
+            name = str(trio.current_time())
+            await socket.send(Kind.OFFER, json.dumps({"id": name, "name": name, "size": 10}).encode())
+            return await socket.receive()
+
+    async def accepts_uploads():
+        kind, _ = await offer_upload()
+        return kind == Kind.GO
+
+    async with running(home) as machine, machine.connected(link := await machine.sign_in(added)) as guest:
+        kind, why = await offer_upload()
+        assert (kind, b"storage limit" in why) == (Kind.NO, True)
+        await overfill(home, files)
+        screen = ApplicationGuest(guest, (await machine.listener.desktops.open(added.device))[0])
+        await screen.sees(RESTART)
+        await guest.socket.send(Kind.SHOWN, bytes(4))
+        await screen.act(["k", "Return", "c"])
+        assert await guest.runs("rm -f large*; echo large* >left", files / "left") == "large*\n"
+        await awaited("accepted upload", accepts_uploads)
+
+
+@pytest.mark.long
+async def test_application_is_stopped_with_the_reason(tmp_path, walls):
+    home, added, files = full_device(tmp_path, application="xterm")
+    async with visiting(home, added) as screen:
+        await overfill(home, files)
+        await screen.sees(RESTART)
+        await alerted(home, "ApplicationFailed", "exceeded the storage limit")
