@@ -307,5 +307,7 @@ async def _receive(channel: ParentChannel, if_gone: str) -> Fields:
     """Return the next message of a visit's process. Raises UnavailableError if it reports an error or has gone."""
     message = await channel.receive() or {"error": if_gone}
     if "error" in message:
+        with trio.move_on_after(1):  # a process that is signalled while it exits would log a traceback
+            await channel.receive()
         raise error_from_json(message, UnavailableError)
     return message

@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 import trio
 
+from node.access.actions import revoke_device
 from node.access.devices import load_record
 from node.access.sandbox import desktop_files
 from node.home.data_directory import Home
@@ -20,7 +21,7 @@ from node.wallet.sign_in_factors import code_at
 from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.sources.desktop import virtual_display
-from tests.node.access.machine import add, new_home, running
+from tests.node.access.machine import add, alerts, new_home, running
 from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import typed
 from tests.system.link_guest import LIVE, STANDARD, TorWindow
@@ -192,6 +193,8 @@ async def test_browser_signs_in_and_finds_its_windows_again(folder):
         step = wall_ms() // 30_000
         await sign_in(code_at(added.totp_secret, step))
         await types("kept=yes; echo notes >Transfers/notes.txt", files / "transfers" / "notes.txt")
+        await window.page.reload()  # the code is used up, so only the same visit can continue
+        await window.until(LIVE)
         (upload := folder / "upload.bin").write_bytes(bytes(range(256)) * 1000)
         await window.page.choose("#choose", upload)
         await window.until("$('sent').textContent.includes('uploaded as upload.bin')")
@@ -202,4 +205,10 @@ async def test_browser_signs_in_and_finds_its_windows_again(folder):
         await window.page.reload()  # as that button does; a script that runs during a navigation may never return
         await sign_in(code_at(added.totp_secret, max(step + 1, wall_ms() // 30_000)))
         assert await types("echo $kept >second", files / "home" / "second") == "yes\n"
+        await window.page.show("about:blank")
+        revoke_device(home, "phone")
+        machine.listener.apply()
+        await window.page.show(machine.url(added))
+        await window.page.says("has revoked this device")
+    assert [name for name, _ in alerts(home)] == ["DeviceVisit"] * 2
     assert [row["complete"] for row in (await typed(home.path, "sessions"))["sessions"]] == [True, True]

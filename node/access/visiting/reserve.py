@@ -25,6 +25,8 @@ SHORTAGE_BYTES: Final = 32 << 20
 """With less room for its recording, the visit of an owner's device is a rescue visit."""
 SPARE_BYTES: Final = 16 << 20
 """What the reserve leaves free when it grows, for tor and for closing an interrupted session."""
+TOR_BYTES: Final = 1 << 20
+"""What it gives up when tor has to start on a full disk. Without tor, nobody could ask for the rest."""
 OWNER_ONLY: Final = "the machine's disk is full, and its owner is repairing that: sign in again later"
 _ACTIVITY: Final = "access-reserve"
 
@@ -82,9 +84,9 @@ class RescueReserve:
         if free < 2 * RESCUE_BYTES and (held is None or (self._is_released and self._owners)):
             return remedy
         held = held or 0
-        # Tor cannot start on a disk without any space, and then nobody could ask for the rest.
-        least = held if is_published else min(held, RESCUE_BYTES - 2 * SPARE_BYTES)
-        wanted = max(least, min(RESCUE_BYTES, held + free - SPARE_BYTES))
+        wanted = max(held, min(RESCUE_BYTES, held + free - SPARE_BYTES))
+        if not is_published and free < TOR_BYTES // 2 and held > RESERVE_BYTES + SHORTAGE_BYTES:
+            wanted = held - TOR_BYTES
         self._is_released = False
         if wanted != held:
             self._resize(wanted)
