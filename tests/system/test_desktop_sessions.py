@@ -134,6 +134,22 @@ async def test_account_gets_a_login_session_that_ends_with_its_device(offline_se
     assert not await server.run("pgrep", "Xvfb", check=False)
 
 
+@pytest.mark.parametrize("options", [(), ("--account", "bob")])
+async def test_application_runs_once_and_ends_with_a_killed_listener(offline_server, options):
+    server = offline_server
+    words = ("access", "on", "kiosk", "--app", "date >>runs && xterm", *options)
+    device = json.loads(server.container.lucid(*words, *OPTIONS))
+    files = server.path("/home") / "bob" if options else server.path(device["home"])
+
+    async def has_no_programs():
+        return not await server.run("pgrep", "Xvfb|xterm", check=False)
+
+    async with visiting(server, device) as guest:
+        assert await guest.runs("wc -l <runs >out", files / "out") == "1\n", "the trial desktop must not run it"
+        await server.run("systemctl", "kill", "--signal=KILL", ACCESS)
+    await awaited("end of the application", has_no_programs)
+
+
 async def test_units_of_0_4_work_and_are_upgraded_and_removed(offline_server):
     server = offline_server
     device = json.loads(server.container.lucid("access", "on", "contractor", "--account", "bob", *OPTIONS))
