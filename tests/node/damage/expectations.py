@@ -40,6 +40,7 @@ UNREPORTED = {
     _removed("search/* history traffic since node-id contacts* alerts/watched moved/[dip]* replicas.location"): (
         "written again when it is needed"
     ),
+    _removed("upkeep"): "every job runs once more",
     _removed("sync/ sync/final"): "written again for a later final block; until then, several peers are compared",
     _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.tpm torrc updates"): (
         "the same as after the owner has revoked or removed it"
