@@ -15,7 +15,7 @@ from trio.testing import wait_all_tasks_blocked
 from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from node.backup import create
-from node.backup.contents import record_key, rows_in
+from node.backup.contents import rows_in
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.erasure import erase_from_backups
 from node.exits import UnavailableError
@@ -28,11 +28,13 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing, open_store
 from node.sessions.replicas.placement import NO_SEED, Placement
 from node.sessions.storage.tiers import chunks_of
-from node.store import Put
+from node.store import Delete, Put
+from node.store.reading import read_only
 from node.upkeep.job_process import run_in_child
 from node.upkeep.schedule import UpkeepJob
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
+from tests.node.alerts.test_busy_home import commit
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 from tests.node.test_erasure import carve
@@ -91,12 +93,15 @@ def state_of(machine: Machine, session: str) -> str:
 
 def back_up_while_open(machine: Machine, session: str, *options: str) -> str:
     """Take a snapshot yesterday, without the records that close a session."""
-    records, closing = create.records, record_key("manifests", (bytes.fromhex(session),))
-    with (
-        patch.object(create, "records", lambda *a, **k: (row for row in records(*a, **k) if row[0] != closing)),
-        patch("time.time_ns", return_value=time.time_ns() - 86_400 * 10**9),
-    ):
-        return str(machine.backup(*options).result["snapshot"])
+    key = (bytes.fromhex(session),)
+    with read_only(machine.home.store) as reader:
+        manifest = reader.get("manifests", key)
+    assert manifest is not None
+    commit(machine.home, [Delete("manifests", key)])
+    with patch("time.time_ns", return_value=time.time_ns() - 86_400 * 10**9):
+        snapshot = str(machine.backup(*options).result["snapshot"])
+    commit(machine.home, [Put("manifests", key, manifest)])
+    return snapshot
 
 
 def test_delete_erases_every_part_from_open_held_and_former_snapshots(machine: Machine, disk: Path) -> None:
