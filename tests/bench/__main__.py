@@ -173,7 +173,13 @@ def main() -> int:
         metavar="SEED",
         help="link: the distant network's maps (default: 1 2 3)",
     )
-    parser.add_argument("--sessions", type=_count, metavar="N", help="link: sessions on each map (default: 7)")
+    parser.add_argument(
+        "--sessions",
+        type=_count,
+        metavar="N",
+        help="link: sessions on each map (default: 7); largebackup: only this size, without a restore, "
+        "in a directory that is kept for the next time",
+    )
     parser.add_argument(
         "--short", action="store_true", help="link: on the distant network, compare only with 0.4.0, without stalls"
     )
@@ -225,6 +231,7 @@ def main() -> int:
                 },
                 "club": {"minutes": options.minutes},
                 "join": {"blocks": options.blocks},
+                "largebackup": {"only": options.sessions},
                 "member": {"minutes": options.minutes},
                 "office": {"hour": options.hour},
                 "sessions": {"before": options.before},

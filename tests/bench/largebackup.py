@@ -10,7 +10,7 @@ import shutil
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import redirect_stdout
 from pathlib import Path
 from random import Random
@@ -75,35 +75,74 @@ async def grow(home: Home, sessions: range) -> None:
             )
 
 
-def main(folder: Path, rounds: int) -> None:
-    """Run the benchmark and print its table."""
-    root = folder / "largebackup"
+async def _add_session(home: Home) -> None:
+    async with open_store(home) as store:
+        count = store.count("sessions")
+    await grow(home, range(count, count + 1))
+
+
+async def add_blocks(home: Home) -> None:
+    """Add the rows of a growing chain: blocks, votes, which the redo log has too, and earnings, which are backed up."""
+    async with open_store(home) as store:
+        first = store.count("blocks")
+        random = Random(first)
+        sizes = {"blocks": 1000, "journal": 100, "earned": 50}
+        heights = range(first, first + 100)
+        await store.commit(
+            [Put(table, (at,), random.randbytes(size)) for table, size in sizes.items() for at in heights]
+        )
+
+
+def main(folder: Path, rounds: int, only: int | None = None) -> None:
+    """Run the benchmark and print its table. With `only` that many sessions, the directory is built once and kept."""
+    root = folder / (f"largebackup-{only}" if only else "largebackup")
     home, to = Home(root / "home"), ("--to", root / "disk")
     lines = [["sessions", "chunks", "", "CPU-s", "seconds", "MB"]]
 
-    def measured(sessions: int, step: str, times: int, *words: str | Path) -> dict[str, Any]:
+    def measured(
+        sessions: int,
+        step: str,
+        times: int,
+        *words: str | Path,
+        before: Callable[[Home], Awaitable[None]] | None = None,
+    ) -> dict[str, Any]:
         command = [sys.executable, "-m", __name__, "--home", str(home.path), "--json", "backup", *map(str, words)]
-        runs = [run_json(command, cwd=Path.cwd()) for _ in range(times)]
-        costs = map(spread, zip(*(run["costs"] for run in runs), strict=True), ("{:.1f}", "{:.1f}", "{:.0f}"))
+        runs = []
+        for _ in range(times):
+            if before is not None:
+                trio.run(before, home)
+            runs.append(run_json(command, cwd=Path.cwd()))
+        costs = map(spread, zip(*(run["costs"] for run in runs), strict=True), ("{:.2f}", "{:.1f}", "{:.0f}"))
         lines.append([f"{sessions:,}", f"{sessions * CHUNKS_EACH:,}", step, *costs])
         print(" ", *lines[-1], file=sys.stderr, flush=True)
         result: dict[str, Any] = runs[-1]
         return result
 
     try:
-        for sessions in SIZES:
-            shutil.rmtree(root, ignore_errors=True)
-            (root / "disk").mkdir(parents=True)
-            trio.run(grow, home, range(sessions))
-            measured(sessions, "first backup", 1, "--chunks", *to)
+        for sessions in [only] if only else SIZES:
+            if is_new := not (only and (root / "disk").exists()):
+                shutil.rmtree(root, ignore_errors=True)
+                root.mkdir()
+                trio.run(grow, home, range(sessions))
+                (root / "disk").mkdir()
+            measured(sessions, "first backup" if is_new else "warm-up", 1, "--chunks", *to)
             if measured(sessions, "nothing new", rounds, "--chunks", *to)["sent"]:
                 raise RuntimeError("a backup with nothing new uploaded something")
+            measured(sessions, "100 new blocks", rounds, "--chunks", *to, before=add_blocks)
+            measured(sessions, "the same with --chain", rounds, "--chunks", "--chain", *to, before=add_blocks)
+            measured(sessions, "one new session", 1, "--chunks", *to, before=_add_session)
+            for listing in home.backups.glob("copies/*/chunks"):
+                listing.unlink()
+            measured(sessions, "nothing new, listing not cached", 1, "--chunks", *to)
+            if only:
+                break
             shutil.rmtree(home.chunks)
             came = measured(sessions, "restore", 1, "restore", root / "new", "--keys", home.vault, *to)
-            if (came["sessions"], came["chunks"]) != (sessions, sessions * CHUNKS_EACH):
+            if (came["sessions"], came["chunks"]) != (sessions + 1, (sessions + 1) * CHUNKS_EACH):
                 raise RuntimeError(f"the restore is incomplete: {came}")
     finally:
-        shutil.rmtree(root, ignore_errors=True)
+        if not only:
+            shutil.rmtree(root, ignore_errors=True)
     table(lines)
 
 

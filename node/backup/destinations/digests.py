@@ -61,10 +61,13 @@ class DigestTable:
         numbers = range(first_byte << 6, (first_byte + 1) << 6)
         return _ENTRY.findall(b"".join([self._buckets.get(number, b"") for number in numbers]))
 
-    def matches_names(self, first_byte: int, names: list[str]) -> bool:
-        """Return whether the digests that start with a byte are exactly these, in hexadecimal."""
-        stored = {entry[:_KEY_BYTES].hex() for entry in self.shard(first_byte)}
-        return stored == {name[: 2 * _KEY_BYTES] for name in names if len(name) == 64}
+    def matches(self, first_byte: int, names: list[str], sizes: list[int] | None) -> bool:
+        """Return whether the digests that start with a byte are exactly these names, with any given sizes."""
+        keys = [name[: 2 * _KEY_BYTES] for name in names]
+        if sizes is None:
+            return set(keys) == {entry[:_KEY_BYTES].hex() for entry in self.shard(first_byte)}
+        expected = {f"{key}{size:08x}" for key, size in zip(keys, sizes, strict=True)}
+        return expected == set(map(bytes.hex, self.shard(first_byte)))
 
 
 def _number(digest: bytes | memoryview) -> int:

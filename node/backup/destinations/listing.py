@@ -57,16 +57,19 @@ def cached_chunks(
     """Return the chunks that are backed up under one master key (`series`), and when they were listed.
 
     The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches
-    it. That of a directory is used for a day, and only if all names match too.
+    it. In a directory all names must match too, and once a day all sizes, which counts as a new listing.
     """
     data = memoryview(known.take_listing())
     check = data[:32]
     body = data[32:]
     listed = Millis(int.from_bytes(body[:8], "big"))
-    lifetime = DAY_MS if isinstance(store, DirectoryObjectStore) else CACHED_MS
-    if check == _check(series, snapshots, body) and 0 <= now - listed < lifetime:
-        table = DigestTable(body[8:])
-        if len(table) and _sample_matches(series, store, table) and _names_match(series, store, table):
+    if check == _check(series, snapshots, body) and len(table := DigestTable(body[8:])):
+        if isinstance(store, DirectoryObjectStore):
+            is_recent = 0 <= now - listed < DAY_MS
+            folder = f"{store.root}/{series.prefix('chunks')}"
+            if _sample_matches(series, store, table) and _files_match(folder, table, with_sizes=not is_recent):
+                return listed if is_recent else now, table
+        elif 0 <= now - listed < CACHED_MS and _sample_matches(series, store, table):
             return listed, table
     return now, list_chunks(series, store)
 
@@ -99,17 +102,20 @@ def _sample_matches(series: SnapshotSeries, store: ObjectStore, table: DigestTab
     return set(table.shard(shard)) <= set(stored.shard(shard))
 
 
-def _names_match(series: SnapshotSeries, store: ObjectStore, table: DigestTable) -> bool:
-    """Return False if a directory has lost or gained a chunk."""
-    if not isinstance(store, DirectoryObjectStore):
-        return True
+def _files_match(folder: str, table: DigestTable, *, with_sizes: bool) -> bool:
+    """Return False if a directory has lost or gained a chunk, or `with_sizes` if one has another size."""
     for shard in range(256):
         try:
-            names = os.listdir(f"{store.root}/{series.prefix('chunks')}{shard:02x}")
+            descriptor = os.open(f"{folder}{shard:02x}", os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                names = [name for name in os.listdir(descriptor) if len(name) == 64]
+                sizes = [os.stat(name, dir_fd=descriptor).st_size for name in names] if with_sizes else None
+            finally:
+                os.close(descriptor)
         except FileNotFoundError:
-            names = []
+            names, sizes = [], None
         except OSError:  # the full listing reports it
             return False
-        if not table.matches_names(shard, names):
+        if not table.matches(shard, names, sizes):
             return False
     return True
