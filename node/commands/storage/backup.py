@@ -33,7 +33,7 @@ from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
-from node.backup.restoring.overview import BackupOverview, check_readable, describe_backups, format_backup
+from node.backup.restoring.overview import check_readable, describe_backups, format_backup
 from node.commands import date_options
 from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
@@ -228,10 +228,8 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
     try:
         opened = _open_backup(args, store)
     except SeveralBackupsError as several:
-        console.say(f"{store.title} has the backups of several nodes. Add --node to list the snapshots of one:")
-        backups = _print_backups(store, several.keys, console)
-        console.result({"place": store.title, "of": None, "copies": [], "damaged": [], "backups": backups})
-        return DONE
+        _print_backups(store, several.keys, console)
+        raise
     catalog = read_catalog(store, opened.secrets, console.warn)
     counts = restored_counts(catalog, opened.secrets)
     listed = []
@@ -363,11 +361,9 @@ def add_missing_sessions(args: argparse.Namespace, home: Home, console: Console,
     return NO if result.faults else DONE
 
 
-def _print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -> list[BackupOverview]:
-    backups = describe_backups(store, nodes)
-    for overview in backups:
+def _print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -> None:
+    for overview in describe_backups(store, nodes):
         console.say(f"  {format_backup(overview)}")
-    return backups
 
 
 @_with_destination

@@ -13,6 +13,7 @@ import httpx
 import pytest
 import trio
 
+from node.cli import main
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.sessions.keys.key_export import import_export
@@ -242,7 +243,7 @@ async def test_shared_and_unreadable_disk(home: Home, tmp_path: Path, monkeypatc
         with monkeypatch.context() as patch:
             patch.setattr("os.uname", Mock(return_value=os.uname_result(("Linux", computer, *os.uname()[2:]))))
             await trio.to_thread.run_sync(typed_here, tmp_path / computer, "backup", *options)
-    await trio.to_thread.run_sync(typed_here, home.path, "backup", "list", *options)
+    assert await trio.to_thread.run_sync(main, [*map(str, ("--home", home.path, "backup", "list", *options))]) == 2
     assert re.findall(r"--node \w{8}  (\S+) .*0 sessions", capsys.readouterr().out) == ["<laptop>", "desktop"]
     monkeypatch.setattr("node.home.disks.mounted_disks", lambda: [backup.parent])
     server = SetupServer(SetupSteps(home, RecordedDaemon(home), SetupStep.RESTORE), tmp_path / "logins")
