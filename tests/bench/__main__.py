@@ -1,6 +1,7 @@
 """`./lucid bench [NAME…] [--rounds N]`: measure Lucid on this machine, side by side with comparable programs."""
 
 import argparse
+import os
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -242,4 +243,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"  # alerts would appear on the developer's desktop
     sys.exit(main())
