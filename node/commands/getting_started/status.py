@@ -316,6 +316,18 @@ def _disk_usage_lines(status: StoredStatus) -> Iterator[str]:
         yield f"files      chain {size(chain)} ({since}), record store {size(status['store_bytes'])}"
 
 
+def _backup_lines(status: NodeStatus) -> Iterator[str]:
+    if (backup := status["backup"]) is not None:
+        made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
+        is_incomplete = backup["trouble"] and "backup.failed" not in status["backup_warnings"]
+        faults = f"; it is incomplete: {backup['trouble']}" if is_incomplete else ""
+        yield f"backup     {backup['late'] or made + faults}"
+    for check in status["backup_checks"]:
+        yield f"backup     {check['name']}: {describe_check(check)}"
+    for warning in status["backup_warnings"].values():
+        yield f"backup     {warning}"
+
+
 def _attention_lines(status: NodeStatus) -> Iterator[str]:
     yield from _disk_usage_lines(status)
     if status["alerts"]:
@@ -331,15 +343,7 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
     if status["unknown_files"]:
         files = f"{format_count(status['unknown_files'], 'sealed file')} ({size(status['unknown_bytes'])})"
         yield f"unknown    {files} kept without a record: `lucid-node recover` shows details"
-    if (backup := status["backup"]) is not None:
-        made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
-        is_incomplete = backup["trouble"] and "backup.failed" not in status["backup_warnings"]
-        faults = f"; it is incomplete: {backup['trouble']}" if is_incomplete else ""
-        yield f"backup     {backup['late'] or made + faults}"
-    for check in status["backup_checks"]:
-        yield f"backup     {check['name']}: {describe_check(check)}"
-    for warning in status["backup_warnings"].values():
-        yield f"backup     {warning}"
+    yield from _backup_lines(status)
     if status["retention_overdue"]:
         yield f"retention  {describe_overdue(status['retention_overdue'])}"
     if status["retention_due"]:

@@ -94,7 +94,7 @@ def _form_values(home: Home, folder: str | None) -> dict[str, object]:
     return group_forms(home, "/backups") | {
         "config": effective_config(home),
         "login": login,
-        "places": [place for place in backup_places(home.path) if str(place.folder) not in in_use],
+        "places": [disk for disk in backup_places(home.path) if str(disk.folder) not in in_use],
         "browsed": None if folder is None else browse(folder, for_new_backup=True),
     }
 
