@@ -150,6 +150,7 @@ class Visitor(TorWindow):
                 return False
             return True
 
+        await self.page.run("try { sessionStorage.clear() } catch {}")  # as in a new tab, which resumes no visit
         await awaited("sign-in page", has_loaded)
         await self.until("!$('sign-in').hidden")
         await self.click("#factor")
