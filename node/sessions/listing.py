@@ -232,12 +232,17 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
         row["chain"] = anchors.get(row["session"])
         row["former_networks"] = former.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
-        if row["state"] == "open":
-            row["device"] = device_of_open_session(local.journals.of(_id(row["session"])))
-        elif reader is not None:
-            row["device"] = device_in(reader.get("manifests", (_id(row["session"]),)))
+        _name_device(row, local, reader)
     has_local = reader is not None and reader.count("sessions") > 0
     return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local)
+
+
+def _name_device(row: ListedSession, local: LocalSessions, reader: Reader | None) -> None:
+    session = _id(row["session"])
+    if row["state"] == "open":
+        row["device"] = device_of_open_session(local.journals.of(session))
+    elif reader is not None:
+        row["device"] = device_in(reader.get("manifests", (session,)))
 
 
 def _rows(
