@@ -18,6 +18,7 @@ TRON_ADDRESS: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
 EXAMPLES: Final = {
     **dict.fromkeys(["USDT", "SIGNER_1", "SIGNER_2", "SIGNER_3", "COMPLIANCE", "ADDRESS", "ROUTER"], TRON_ADDRESS),
     **dict.fromkeys(["ACCOUNT_1", "ACCOUNT_2", "ACCOUNT_3"], "0x" + "ab" * 20),
+    **dict.fromkeys(["HOST", "PORT", "FINGERPRINT", "RDP", "DEVICE_HOME", "HOST_KEY", "password"], "example"),
     "LINK": "link.txt",
     "NODE": "ab" * 32,
     "OWNER_KEY": "ab" * 32,
@@ -78,7 +79,8 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
     assert kind in {"tested by", "not run"}, f"{name}: unknown marker"
     assert reason
     assert [path for path in re.findall(r"tests/[\w/]+\.py", reason) if not (ROOT / path).exists()] == []
-    words = shlex.split(Template(command.text.replace("\\\n", " ")).substitute(EXAMPLES), comments=True)
+    text = command.text.replace("\\\n", " ").replace('"$(command -v lucid-node)"', "lucid-node")
+    words = shlex.split(Template(text).substitute(EXAMPLES), comments=True)
     if "lucid-node" in words[:-1]:  # also after sudo, or as the image that podman runs
         parser().parse_args(words[words.index("lucid-node") + 1 :])
     elif words[0] == "lucid-netsim":

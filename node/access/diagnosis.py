@@ -90,7 +90,7 @@ def _login(home: Home, device: AccessDevice) -> Iterator[Finding]:
         return
     login = find_login()
     if login is None and device.desktop.choice is DesktopChoice.LOGIN:
-        remedy = "turn on automatic login, or run `lucid-node access change NAME --desktop either`"
+        remedy = "turn on automatic login, or add the device again with `--desktop either`"
         yield Finding("access.no_login", f"“{device.name}” is refused while {NOBODY_LOGGED_IN}: {remedy}")
     elif login and _asks_for_consent(login) and not PORTAL_CONSENT.read(token_file(home, is_shared=True)):
         remedy = "run `lucid-node share` there once, allow remote interaction, and let it remember your choice"

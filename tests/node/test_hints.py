@@ -28,6 +28,8 @@ PLACEHOLDERS: Final = {
     "PRICE": "0.3",
     "ADDRESS": TRON_ACCOUNT,
     "TRON-ACCOUNT": TRON_ACCOUNT,
+    "TIME": "30d",
+    "SIZE": "5GB",
     "SCOPE": "watch",
     "NODE": "ab" * 32,
 }
@@ -41,6 +43,7 @@ PLAIN_VALUES: Final = {
     # The expressions that need no quoting in a command: in any module, or in one.
     "numbers": {
         "pid",
+        "grant['number']",
         "period",
         "batch.month",
         "page.month",
@@ -58,7 +61,7 @@ PLAIN_VALUES: Final = {
     },
     "quoted where it is built": {"payout_kyc: command"},
     "package names": {"install_command(packages(missing))", "install_command('tpm2-tools')", "ocr_check: command"},
-    "account names, which have no special characters": {"accounts: name"},
+    "account names, which have no special characters": {"accounts: name", "accounts: account"},
 }
 PARSER: Final = parser()
 

@@ -560,7 +560,7 @@ CODES: Final = {
             "access.no_login",
             WARN,
             "A device needs the logged-in desktop, but nobody is logged in.",
-            "Turn on automatic login, or run `lucid-node access change NAME --desktop either`.",
+            "Turn on automatic login, or add the device again with `--desktop either`.",
         ),
         (
             "access.no_consent",
