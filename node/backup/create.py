@@ -19,7 +19,8 @@ from node.backup.contents import PieceWriter, file_key, snapshot_tables, write_f
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
 from node.backup.deletions.old_versions import note_versioning
-from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files
+from node.backup.destinations.absence import refuse_empty_mount_point
+from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files, mark_old_passphrase
 from node.backup.destinations.destination import DestinationKey, identify
 from node.backup.destinations.digests import DigestTable
 from node.backup.destinations.inventory import Coverage, SessionInventory, fetch_piece
@@ -39,7 +40,7 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.receipts import write_receipt
 from node.backup.recordings import RecordingBackup
-from node.backup.restoring.trial import check_may_back_up
+from node.backup.restoring.trial import DeclaredTrialError, check_may_back_up
 from node.backup.reuse.surveys import SurveyCache
 from node.backup.reuse.tables import TableWriter, listing_writer
 from node.console import format_count
@@ -172,6 +173,8 @@ def back_up(
         # `open_for_reading` refuses a data directory whose store is gone while its redo log can still restore it.
         has_records = has_store(stored.store) or stored.redo.exists()
         reader = stack.enter_context(open_for_reading(stored)) if has_records else None
+        if options.init:
+            refuse_empty_mount_point(paths, store)
         warnings = identify(paths.state, secrets, store, known, init=options.init)
         stack.enter_context(locks.writing())
         new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
@@ -254,6 +257,7 @@ class _BackupRun:
         for replaced in uploader.uploaded.keys() & damaged:  # a repair counts only if it can be read back
             fetch_piece(series, store, replaced)
         has_vault = store_vault(series, store, self._source.vault.read_bytes())
+        mark_old_passphrase(self._paths.state, self._known.key, is_old=False)
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         # Applying a deletion to a snapshot subtracts the session's chunks, so the stored count includes them.
         omitted = recordings.count_chunks(self._deleted_elsewhere)
@@ -548,7 +552,7 @@ def back_up_and_record(
     state, tried = source.paths.state, wall_ms()
     try:
         made = back_up(source, secrets, store, options, progress)
-    except BackupRunningError:
+    except (BackupRunningError, DeclaredTrialError):
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)

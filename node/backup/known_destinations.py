@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node.backup.destinations.absence import AbsentDisk, absent_disks
 from node.backup.destinations.cache import AccessOptions, read_access, save_access
 from node.backup.destinations.connection import open_destination
 from node.backup.destinations.presence import all_destinations, backup_targets, find_disks, is_unused, key_at
@@ -93,9 +94,19 @@ def select_destination(home: Home, config: Config, wanted: str) -> Config:
         if each.name.casefold() == wanted.casefold() and not os.path.lexists(wanted):
             location = each.location if each.is_bucket else find_disks(listed).get(each.key)
             if location is None:
-                raise UnavailableError(f"{each.label} is not connected: connect its disk", ErrorId.DIRECTORY_MISSING)
+                is_wiped = AbsentDisk(each, is_wiped=True) in absent_disks(home.backups)
+                raise UnavailableError(AbsentDisk(each, is_wiped).message, ErrorId.DIRECTORY_MISSING)
             return settings_for(home, config, each, location)
     return replace(config, backup_to=wanted)
+
+
+def suggest_name(wanted: str, destinations: list[Destination]) -> str:
+    """Return a question with the name that is closest to a mistyped one, or an empty string."""
+    from difflib import get_close_matches  # only needed after a mistake
+
+    names = {each.name.casefold(): each.name for each in destinations}
+    closest = [] if wanted.casefold() in names else get_close_matches(wanted.casefold(), names, n=1)
+    return f"did you mean {names[closest[0]]}?" if closest else ""
 
 
 def settings_for(home: Home, config: Config, destination: Destination, location: str) -> Config:

@@ -15,6 +15,8 @@ from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.sessions.backup_destinations import cache_folder
+from node.sessions.backup_receipts import load_receipts
+from node.sessions.trial_restore import is_declared_trial, is_restored
 from pipeline import durable
 
 DAY_MS: Final = 86_400_000
@@ -92,6 +94,23 @@ def save_backup_status(directory: Path, account: BackupAccount) -> None:
     with reporting_failure(directory.parent, "backup-status", "the result of the last backup cannot be saved"):
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(_file(directory), pack(account))
+
+
+def load_shown_status(directory: Path) -> BackupAccount:
+    """Return a node's status. Until a restored one makes a backup, its newest snapshot is the one it came from."""
+    account = load_backup_status(directory)
+    if not account.made and is_restored(directory):
+        for receipt in load_receipts(directory):
+            if not receipt.destination.is_retired:
+                return replace(account, made=receipt.made, place=receipt.title)
+    return account
+
+
+def load_overdue_warning(directory: Path, now: Millis) -> str | None:
+    """Return a node's `overdue_warning`. A declared trial owes no backup until it has made one of its own."""
+    if is_declared_trial(directory) and not load_backup_status(directory).made:
+        return None
+    return overdue_warning(load_shown_status(directory), now)
 
 
 def overdue_warning(account: BackupAccount, now: Millis) -> str | None:

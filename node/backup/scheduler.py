@@ -8,6 +8,7 @@ from typing import Final
 from node.backup.checks.due import find_destinations
 from node.backup.checks.repair import check_and_repair
 from node.backup.checks.results import CheckScope
+from node.backup.destinations.absence import withdraw_wiped
 from node.backup.destinations.presence import backup_targets
 from node.backup.destinations.rotation import back_up_connected
 from node.backup.destinations.workers import ProgressCallback
@@ -15,7 +16,7 @@ from node.backup.erasure import erase_from_backups
 from node.backup.known_destinations import connected_destinations, open_known
 from node.backup.local_lock import BackupRunningError
 from node.backup.options import options_from_config
-from node.backup.paths import BackupSource, FileChecks
+from node.backup.paths import BackupPaths, BackupSource, FileChecks
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.log import EventLog
@@ -36,6 +37,7 @@ _SCOPES: Final = {
 def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> UpkeepOutcome:
     """Back up to every connected destination. Raises CommandError."""
     try:
+        withdraw_wiped(BackupPaths.of(home))
         runs = back_up_connected(home, secrets, checks, progress=progress)
     except BackupRunningError as error:
         return UpkeepOutcome(waiting={"lock": str(error)})
@@ -47,7 +49,7 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
             log.warning("backup.failed", place=run.location, reason=run.error)
         elif run.result and run.result.faults:
             log.warning("backup.incomplete", place=run.location, reason=run.result.faults[0])
-        else:
+        elif run.result:
             log.info("backup.made", place=run.location)
     return UpkeepOutcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
 

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 def mention_overdue_backup(home: Home, console: Console) -> None:
     """Warn if automatic backups are on, but the last one is missing, overdue or incomplete."""
     if home.config().backup_to:
-        from node.backup.last_run import load_backup_status, overdue_warning  # a recording must start quickly
+        from node.backup.last_run import load_overdue_warning  # a recording must start quickly
 
-        if warning := overdue_warning(load_backup_status(home.backups), wall_ms()):
+        if warning := load_overdue_warning(home.backups, wall_ms()):
             console.warn(warning)
 
 

@@ -18,7 +18,7 @@ from node.backup.last_run import (
     incomplete_warning,
     load_backup_status,
     load_failed_checks,
-    overdue_warning,
+    load_overdue_warning,
 )
 from node.console import format_count, shell_word, size
 from node.control.client import answers, has_process
@@ -247,7 +247,7 @@ def check_backup(home: Home) -> Iterator[Finding]:
     if config.backup_keys_file == str(home.backup_keys):
         yield from _check_bucket_keys(home)
     account = load_backup_status(home.backups)
-    if wanted := overdue_warning(account, wall_ms()) if config.backup_to else incomplete_warning(account):
+    if wanted := load_overdue_warning(home.backups, wall_ms()) if config.backup_to else incomplete_warning(account):
         yield Finding("backup.late", wanted)
     elif absent := [*_long_absences(home, config.backup_to)]:
         yield Finding("backup.late", "; ".join(absent))

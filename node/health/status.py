@@ -17,7 +17,8 @@ from node.backup.last_run import (
     incomplete_warning,
     load_backup_status,
     load_failed_checks,
-    overdue_warning,
+    load_overdue_warning,
+    load_shown_status,
 )
 from node.console import format_count, shell_word
 from node.control.client import (
@@ -52,7 +53,7 @@ from node.sessions.replicas.replication_status import ReplicationTally, read_tot
 from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sessions.storage.replica_disk import DISK_FAILURE, find_missing_disk
 from node.sessions.storage.tiers import chunks_of
-from node.sessions.trial_restore import TRIAL_NOTICE, is_declared_trial, is_trial
+from node.sessions.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
@@ -257,12 +258,12 @@ def _payouts(home: Home) -> _WaitingPayouts:
 
 def backup_summary(home: Home) -> BackupSummary | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
-    account = load_backup_status(home.backups)
+    account = load_shown_status(home.backups)
     now = wall_ms()
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:
         return None
-    wanted = overdue_warning(account, now) if is_daily else None
+    wanted = load_overdue_warning(home.backups, now) if is_daily else None
     return {
         "place": account.place,
         "made": account.made,
@@ -295,14 +296,16 @@ def protection_status(home: Home, backups: KnownBackups | None = None) -> Protec
         finding for receipt in in_use for finding in _weaknesses(receipt, configured, needs_recordings=needs_recordings)
     ]
     findings += _failures(home, load_destinations(home.backups, (receipt.key for receipt in backups.receipts)))
-    findings += _deleted_copies(possible_copies(home.backups, backups.receipts, deleted))
+    findings += _deleted_copies(
+        possible_copies(home.backups, backups.receipts, deleted), in_trial=is_trial(home.backups)
+    )
     return {"protection": totals, "backup_warnings": {finding.code: finding.mend for finding in findings}}
 
 
 def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
     configured = home.config().backup_to
     account = load_backup_status(home.backups)
-    is_late = configured and overdue_warning(account, wall_ms())  # that warning includes the failure
+    is_late = configured and load_overdue_warning(home.backups, wall_ms())  # that warning includes the failure
     failures = [] if is_late else [failure_warning(account, configured)]
     for each in destinations:  # a later backup to another destination does not make up for these
         own = load_backup_status(home.backups, each.key)
@@ -317,12 +320,14 @@ def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
         yield Finding("backup.check_failed", "; ".join(checks))
 
 
-def _deleted_copies(copies: list[BackupReceipt]) -> Iterator[Finding]:
+def _deleted_copies(copies: list[BackupReceipt], *, in_trial: bool) -> Iterator[Finding]:
     warnings = []
     for copy in copies:
-        remedy = "" if copy.destination.is_bucket else "connect its disk and "
-        remedy += f"back up there again{' with --no-append-only' if copy.append_only else ''}"
-        if copy.destination.is_retired:
+        remedy = f"back up there again{' with --no-append-only' if copy.append_only else ''}"
+        remedy += "" if copy.destination.is_bucket else " while its disk is connected"
+        if in_trial:
+            remedy = f"each stays until {UNTIL_REPLACED}"
+        elif copy.destination.is_retired:
             retire = f"lucid-node backup retire {shell_word(copy.destination.name)} --destroyed"
             remedy += f", or run `{retire}` if it no longer exists"
         warnings.append(f"{copy.label} may still hold {format_count(len(copy.present), 'deleted session')}: {remedy}")

@@ -104,7 +104,8 @@ class _Entry(TypedDict):
     shares_location: bool
 
 
-def _parse(data: bytes) -> list[Destination]:
+def parse_destinations(data: bytes) -> list[Destination]:
+    """Parse the stored list. Raises ValueError."""
     entries = json_as(list[_Entry])(data)
     if not all(entry["locations"] for entry in entries):
         raise ValueError("a destination has no location")
@@ -113,10 +114,10 @@ def _parse(data: bytes) -> list[Destination]:
 
 NAMED_DESTINATIONS: Final = StateFile(
     f"backups/{FILE_NAME}",
-    _parse,
+    parse_destinations,
     OnDamage.IGNORE,
     "the names of the backup destinations are unknown, and only backup.to gets automatic backups",
-    "run `rm {file}`, and `lucid-node backup add` for each destination",
+    "run `rm {file}`, and `lucid-node backup add DEST` for each destination",
 )
 DESTINATION_IDS: Final = StateFile(
     "backups/destinations",

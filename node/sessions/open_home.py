@@ -16,7 +16,7 @@ from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
 from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.timestamps.files import TimestampFiles
-from node.sessions.trial_restore import may_erase_elsewhere
+from node.sessions.trial_restore import is_trial, may_erase_elsewhere
 from node.store import Store, redofile
 from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore
@@ -50,8 +50,13 @@ class OpenHome:
             self.home.search,
             self.home.records,
             self.home.jobs,
-            lambda: self.home.network.exists() and not may_erase_elsewhere(self.home.backups),
+            self._withholds_deletions,
         )
+
+    def _withholds_deletions(self) -> bool:
+        """A trial without a network withholds them too, because it publishes its index if it joins one."""
+        state = self.home.backups
+        return is_trial(state) or (self.home.network.exists() and not may_erase_elsewhere(state))
 
     async def remove_offloaded(self) -> None:
         """Remove deleted chunks from `store.chunks_to`, for a command. What cannot be removed now stays queued."""

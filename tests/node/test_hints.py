@@ -47,10 +47,12 @@ PLAIN_VALUES: Final = {
         "terms.adoption.era",
         "_argument(amount)",
         "ownership: me",
+        "os.getuid()",
+        "os.getgid()",
     },
     "Lucid's own words": {
         *("version('lucid-node')", "NAME.removesuffix('.service')", "self.prog", "mode.name.lower()", "right", "verb"),
-        *("partitions: unpack", "share_terminal: line"),
+        *("partitions: unpack", "share_terminal: line", "keys: command"),
     },
     "addresses and codes without special characters": {
         *("_tron(account)", "left['router']", "one['address']", "pool['code']", "results['next']", "onion: address"),

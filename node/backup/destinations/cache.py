@@ -41,6 +41,8 @@ COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
 DAMAGED: Final = "damaged"
 """The note that lists the objects found damaged, which the next backup uploads again."""
+_OLD_VAULT: Final = "old-passphrase.json"
+"""The empty note that exists while a destination lacks the vault with the current passphrase."""
 _NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
 """Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
 
@@ -90,6 +92,24 @@ def destination_files(state: Path) -> list[tuple[Path, bytes]]:
     """Return the files from which a restored node learns where its other backups are, and which are append-only."""
     files = (state / "access", state / "destinations", state / FILE_NAME)
     return [(file, data) for file in files if (data := _contents(file))]
+
+
+def has_old_passphrase(state: Path, key: str) -> bool:
+    """Return whether a destination has missed a change of the passphrase."""
+    return os.path.exists(cache_folder(state, key) / _OLD_VAULT)
+
+
+def mark_old_passphrase(state: Path, key: str, *, is_old: bool) -> None:
+    """Record whether a destination has missed a change of the passphrase. A write error is only reported."""
+    if is_old == has_old_passphrase(state, key):
+        return
+    folder = cache_folder(state, key)
+    activity = activity_for("backup-passphrase", folder.name)
+    with reporting_failure(state.parent, activity, f"the note on the passphrase of {key} cannot be saved"):
+        if is_old:
+            _replace(folder / _OLD_VAULT, b"[]")
+        else:
+            (folder / _OLD_VAULT).unlink(missing_ok=True)
 
 
 class DestinationCache:

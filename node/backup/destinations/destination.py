@@ -1,11 +1,13 @@
 """The marker that identifies a destination, so that an empty mount point or emptied bucket is not mistaken for it."""
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from node.backup.destinations.absence import replacement_advice
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
 from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
@@ -75,10 +77,25 @@ def recognize(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> Desti
     return known
 
 
-def register(state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache) -> None:
-    """Add a destination that has backups to the list, without writing to it. Raises UnavailableError."""
+def register(
+    state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache, stored: Iterable[Destination] = ()
+) -> None:
+    """Add a destination that has backups to the list, without writing to it. Raises UnavailableError.
+
+    An unlisted one keeps the name and use that it has in `stored`, the list in its own snapshot.
+    """
     sighting = _Sighting(state, secrets, store, known)
     sighting.bind()
+    own = next((each for each in stored if each.marker and each.marker == sighting.marker), None)
+    is_listed = any(each.key == known.key or each.marker == sighting.marker for each in sighting.destinations)
+    if own is not None and not is_listed:
+        is_taken = any(each.name.casefold() == own.name.casefold() for each in sighting.destinations)
+        known.destination = replace(
+            known.destination,
+            name=known.destination.name if is_taken else own.name,
+            is_added=own.is_added and not own.is_retired,
+            append_only=own.append_only,
+        )
     sighting.save()
 
 
@@ -95,21 +112,33 @@ def identify(
     earlier = set() if was_marked else known.cached_snapshots()  # releases without markers kept only this cache
     sighting.bind()
     is_unexpected = bool(sighting.marker and sighting.seen_here) and known.destination not in sighting.destinations
+    warnings = []
     if sighting.has_vanished():
+        added = [each for each in sighting.seen_here if each.is_added and not each.is_retired]
+        previous = added[0] if added and not sighting.is_certain else None
         if not (init or (sighting.is_certain and known.destination.may_be_empty)):
             limit_receipt(status_directory, known.key, ())
+            advice = "To start a new backup there on purpose, add --init to `lucid-node backup`"
+            if previous is not None:
+                advice = f"If {previous.name} was wiped or replaced, {replacement_advice(previous, store.title)}"
             raise UnavailableError(
                 f"{store.title} has none of the snapshots that this node stored there, so nothing was written: mount "
-                "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
+                "its disk or check its name. " + advice
             )
         sighting.start_over()
+        if previous is not None:
+            known.destination = replace(known.destination, is_added=True, append_only=previous.append_only)
+            warnings.append(
+                f"the new backup is listed as {known.destination.name}, and is automatic like {previous.name}. "
+                f"If it replaces that disk, {replacement_advice(previous, store.title)}"
+            )
     else:
         known.claim(sorted(earlier))
     sighting.mark()
     sighting.save()
     if is_unexpected:
         return [f"{store.title} holds a different backup of this node than last time: it is listed as {known.label}"]
-    return []
+    return warnings
 
 
 class _Sighting:

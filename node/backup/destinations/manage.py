@@ -5,14 +5,15 @@ from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Final
 
-from node.backup.destinations.cache import read_access
-from node.backup.destinations.presence import all_destinations, connected_disks, holds_backup, key_at, tag_digest
-from node.backup.known_destinations import known_destinations, remember_destination, settings_for
+from node.backup.destinations.absence import absent_disks, refuse_empty_mount_point, replacement_advice
+from node.backup.destinations.cache import has_old_passphrase, read_access
+from node.backup.destinations.presence import all_destinations, connected_disks, key_at, tag_digest
+from node.backup.known_destinations import known_destinations, remember_destination, settings_for, suggest_name
 from node.backup.last_run import BackupAccount, load_backup_status, load_failed_checks, save_backup_status
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
-from node.backup.receipts import drop_results, shares_disk
-from node.exits import ErrorId, UnavailableError, UsageError, explain_os_errors
+from node.backup.receipts import drop_results
+from node.exits import ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
@@ -45,6 +46,8 @@ class DestinationStatus:
     pending_deletions: int
     """The number of deleted sessions that it may still hold."""
     failed_check: str
+    has_old_passphrase: bool
+    """Whether it has missed a change of the passphrase."""
 
 
 def list_destinations(home: Home) -> list[DestinationStatus]:
@@ -71,6 +74,7 @@ def list_destinations(home: Home) -> list[DestinationStatus]:
                 sessions=0 if receipt is None else len(receipt.complete - deleted),
                 pending_deletions=pending.get(each.key, 0),
                 failed_check=checks.get(each.key, ""),
+                has_old_passphrase=has_old_passphrase(home.backups, each.key),
             )
         )
     return sorted(rows, key=lambda row: (row.destination.is_retired, row.destination.name.casefold()))
@@ -84,6 +88,7 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
     with backup_lock(BackupPaths.of(home)):
         listed = all_destinations(home.backups)
         key = key_at(home.backups, store.title)
+        _refuse_name_of_absent(home, name, store.title)
         marker = os.urandom(16)
         added = next((each for each in listed if each.key == key), new_destination(listed, store.title, marker.hex()))
         added = replace(
@@ -103,7 +108,7 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
                 home, replace(config, backup_to=store.title, **read_access(home.backups, store.title))
             )
         if not key and not added.is_bucket:
-            _refuse_empty_mount_point(home, store)
+            refuse_empty_mount_point(BackupPaths.of(home), store)
             # The marker needs the keys. Until the first backup, this object tells the disk from an empty mount point.
             added = replace(added, tag=f"new-destination-{marker.hex()}", tag_digest=tag_digest(marker))
             store.put(added.tag, marker)
@@ -153,7 +158,8 @@ def find_destination(home: Home, wanted: str) -> Destination:
     known = [each.destination for each in known_destinations(home)]
     matches = [each for each in known if wanted == each.key or wanted.casefold() == each.name.casefold()]
     if not matches:
-        raise UsageError(f"there is no destination named {wanted}: `lucid-node backup destinations` lists the names")
+        advice = suggest_name(wanted, known) or "`lucid-node backup destinations` lists the names"
+        raise UsageError(f"there is no destination named {wanted}: {advice}")
     return matches[0]
 
 
@@ -169,14 +175,14 @@ def _valid_name(listed: list[Destination], destination: Destination, name: str) 
     return name
 
 
-def _refuse_empty_mount_point(home: Home, store: ObjectStore) -> None:
-    receipts = (receipt for receipt in load_receipts(home.backups) if receipt.destination.was_at(store.title))
-    was_separate = any(not receipt.same_disk for receipt in receipts)
-    if was_separate and not holds_backup(store.title) and shares_disk(BackupPaths.of(home), store):
-        raise UnavailableError(
-            f"no backup disk is mounted at {store.title}, so nothing was written: connect the disk",
-            ErrorId.DIRECTORY_MISSING,
-        )
+def _refuse_name_of_absent(home: Home, name: str, location: str) -> None:
+    for other, _ in absent_disks(home.backups):
+        if other.name.casefold() == name.casefold():
+            raise UsageError(
+                f"another destination is named {other.name}: choose a different name. If that disk was wiped or this "
+                f"one replaces it, {replacement_advice(other, location)}",
+                ErrorId.NAME_TAKEN,
+            )
 
 
 def _replace_in_settings(home: Home, leaving: Destination, others: list[Destination]) -> None:

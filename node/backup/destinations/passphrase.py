@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from node.backup.destinations.cache import mark_old_passphrase
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.vaults import store_vault
 from node.backup.known_destinations import KnownDestination, known_destinations, open_known
@@ -24,6 +25,9 @@ def replace_passphrase(
     """
     destinations = known_destinations(home)
     secrets = change_passphrase(home.vault, phrase, new_phrase)
+    for known in destinations:
+        if phrase is not None and known.destination.marker and not known.destination.is_new:
+            mark_old_passphrase(home.backups, known.destination.key, is_old=True)
     on_changed()
     change = PassphraseChange(tpm_error="", backups_updated=[], backups_waiting=[])
     if home.tpm.exists():
@@ -37,6 +41,7 @@ def replace_passphrase(
         except (CommandError, OSError) as error:
             change["backups_waiting"].append({"label": known.destination.label, "reason": str(error)})
         else:
+            mark_old_passphrase(home.backups, known.destination.key, is_old=False)
             change["backups_updated"].append(known.destination.label)
     return change
 

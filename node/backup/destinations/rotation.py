@@ -13,6 +13,7 @@ from node.backup.last_run import update_backup_status
 from node.backup.local_lock import BackupRunningError
 from node.backup.options import BackupOptions, options_from_config
 from node.backup.paths import BackupSource, FileChecks
+from node.backup.restoring.trial import DeclaredTrialError
 from node.exits import CommandError, UnavailableError, reason
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -33,8 +34,8 @@ class DestinationRun:
 
     @property
     def error(self) -> str:
-        """Why the backup failed, or an empty string."""
-        return "" if self.failure is None else str(self.failure)
+        """Why the backup failed, or an empty string. A trial that keeps to its owner's choice has not failed."""
+        return "" if self.failure is None or isinstance(self.failure, DeclaredTrialError) else str(self.failure)
 
 
 def back_up_connected(

@@ -121,7 +121,10 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
             phrase = phrase or find_passphrase(data)
             secrets = open_vault(data, phrase)
         except WrongPassphraseError as error:
-            failure = error
+            failure = WrongPassphraseError(
+                f"{error}; if you changed the passphrase after the last backup there, the earlier one opens it",
+                error.error_id,
+            )
         else:
             yield OpenedSeries(SnapshotSeries.of(secrets), secrets, data)
     if phrase is None:

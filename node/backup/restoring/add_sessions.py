@@ -22,9 +22,10 @@ from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import ObjectChangedError
 from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.destinations.workers import ProgressCallback, as_finished
+from node.backup.last_run import load_failed_checks
 from node.backup.local_lock import erasure_lock
 from node.backup.paths import BackupPaths
-from node.backup.receipts import write_receipt
+from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restore import ChunkLocator, create_parents
 from node.backup.restoring.record_import import RecordImportApi
 from node.backup.restoring.session_rows import MissingRows
@@ -160,23 +161,38 @@ class _Addition:
             result.warnings.append(
                 f"the anchors in {snapshot.title} are from another network and are left out: {remedy}"
             )
-        self._remember(snapshot, rows, source.earlier)
+        receipt = self._remember(snapshot, rows, source.earlier)
         self._fetch_recordings(rows, skipped=deleted | differing)
         self._write_files(rows)
         self._import(rows)
+        self._confirm(receipt, rows, skipped=differing)
         self._covered.merge(rows.inventory)
 
-    def _remember(self, snapshot: StoredSnapshot, rows: MissingRows, earlier: list[str]) -> None:
+    def _remember(self, snapshot: StoredSnapshot, rows: MissingRows, earlier: list[str]) -> BackupReceipt:
         """Record that the destination has these sessions, so that `delete` names it and reaches it."""
         paths = BackupPaths.of(self._home)
         known = recognize(paths, self._secrets, self._store)
-        register(paths.state, self._secrets, self._store, known)
+        register(paths.state, self._secrets, self._store, known, rows.destinations)
         known.inherit(sorted(known.lineage().union(earlier) - known.written_snapshots()))
         receipt = load_receipt(paths.state, known.key) or BackupReceipt(
-            known.key, snapshot.copy.at, append_only=self._append_only, with_recordings=rows.with_recordings
+            known.key,
+            snapshot.copy.at,
+            append_only=self._append_only or known.destination.append_only,
+            with_recordings=rows.with_recordings,
         )
         present = receipt.present | (set(map(SessionId, rows.inventory.sessions)) - rows.deleted)
-        write_receipt(paths, self._store, replace(receipt, present=present))
+        receipt = replace(receipt, present=present)
+        write_receipt(paths, self._store, receipt)
+        return receipt
+
+    def _confirm(self, receipt: BackupReceipt, rows: MissingRows, *, skipped: set[SessionId]) -> None:
+        """Count the snapshot's complete sessions as backed up, but none that a failed check may have withdrawn."""
+        with open_for_reading(self._home.records) as reader:
+            complete = complete_sessions(reader, self._locator.is_intact) & rows.inventory.closed()
+        if receipt.key in load_failed_checks(self._home.backups):
+            complete = complete.intersection(rows.sessions)
+        complete = receipt.complete | (complete - skipped - rows.deleted)
+        write_receipt(BackupPaths.of(self._home), self._store, replace(receipt, complete=complete))
 
     def _fetch_recordings(self, rows: MissingRows, *, skipped: set[SessionId]) -> None:
         wanted = [
@@ -189,6 +205,7 @@ class _Addition:
             self._progress(done := done + (self._locator.size(file) or 0), total)
             self._fetched += is_fetched
             if not is_fetched:
+                self._locator.damaged.add(file)
                 incomplete.add(rows.chunks[file])
         if incomplete:
             (self._result.faults if rows.with_recordings else self._result.warnings).append(

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from node.backup.contents import FILE, RECORD, path_from_key, record_key, split_
 from node.backup.deletions.rewriting import SEALED_FILE, SESSION_FILE, session_of
 from node.backup.destinations.inventory import END, WITH_RECORDINGS, SessionInventory
 from node.sessions import parts
+from node.sessions.backup_destinations import NAMED_DESTINATIONS, Destination, parse_destinations
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.entry_view import INDEX
@@ -40,6 +42,7 @@ class MissingRows:
         self.deleted = set[SessionId]()
         self.chunks = dict[Digest, SessionId]()
         """The chunks of all sessions, since the library may have a session's records without its recording."""
+        self.destinations = list[Destination]()
         self.with_recordings = False
         self.is_other_network = False
         """Whether the snapshot's anchors and replicas belong to a network that the library is not in."""
@@ -72,6 +75,9 @@ class MissingRows:
             self._keep(SessionId(bytes.fromhex(owned[1].decode())), key, value)
         elif sealed := SEALED_FILE.fullmatch(key[len(FILE) :]):
             self._of_sealed_files.append((bytes.fromhex(sealed[3].decode()), key, value))
+        elif key == FILE + NAMED_DESTINATIONS.pattern.encode():
+            with suppress(ValueError):  # the destination then gets a default name
+                self.destinations = parse_destinations(value)
         elif path_from_key(network.parent, key) == network:
             self.is_other_network = not network.exists() or network.read_bytes() != value
 

@@ -5,8 +5,11 @@ from pathlib import Path
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import snapshot_id
+from node.backup.paths import BackupPaths
 from node.exits import UnavailableError, explain_os_errors
+from node.objectstore.backends import ObjectStore
 from node.sessions.backup_receipts import load_receipt, load_receipts, possible_copies
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
@@ -14,6 +17,22 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.sessions.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
 from node.store.reading import has_store
+from node.wallet.vault import Secrets
+
+
+class DeclaredTrialError(UnavailableError):
+    """A trial does not back up to its original's destination. The owner chose that, so it is no failure to record."""
+
+    def __init__(self, title: str) -> None:
+        super().__init__(_refusal(title, "it was restored as a trial"))
+
+
+def check_may_add(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> None:
+    """Raise DeclaredTrialError if every backup to a destination would."""
+    if is_declared_trial(paths.state):
+        stored = {name for series in SnapshotSeries.all_of(secrets) for name in series.list_snapshots(store)}
+        if stored - DestinationCache(paths, store).written_snapshots():
+            raise DeclaredTrialError(store.title)
 
 
 def check_may_back_up(state: Path, eraser: DestinationEraser, known: DestinationCache) -> None:
@@ -30,15 +49,19 @@ def check_may_back_up(state: Path, eraser: DestinationEraser, known: Destination
     deleted = eraser.deleted() - eraser.stored.tombstones.keys()
     receipt = load_receipt(state, known.key)
     if is_declared_trial(state):
-        obstacle = "it was restored as a trial"
-    elif snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
+        raise DeclaredTrialError(eraser.catalog.store.title)
+    if snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
         obstacle = "the original has a newer snapshot there, whose sessions `lucid-node backup add-sessions` adds"
     elif deleted and (receipt is None or deleted & receipt.present):
         obstacle = "it has deleted sessions that the backup still holds"
     else:
         return
-    raise UnavailableError(
-        f"this restored data directory does not back up to {eraser.catalog.store.title}, because {obstacle}. "
+    raise UnavailableError(_refusal(eraser.catalog.store.title, obstacle))
+
+
+def _refusal(title: str, obstacle: str) -> str:
+    return (
+        f"this restored data directory does not back up to {title}, because {obstacle}. "
         f"If the original is no longer in use, run {REPLACE_COMMAND}; otherwise choose another destination"
     )
 

@@ -8,6 +8,7 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, format_count
 from node.exits import DONE, NotFoundError, UsageError
 from node.home.data_directory import Home
+from node.sessions.backup_destinations import load_destinations
 from node.sessions.calls import (
     ANNOTATE,
     HOLD,
@@ -49,6 +50,8 @@ def note(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         change = caller.ask(NOTE, SessionTextArguments(session=args.session, text=args.text))
     console.say(f"Session {change['session'][:12]} has {format_count(len(change['notes']), 'note')}.")
+    if args.remove and load_destinations(home.backups):
+        console.say("Older backup snapshots keep the note until they expire, or you delete the session.")
     console.log_sessions([change["session"]])
     console.result(change)
     return DONE

@@ -6,11 +6,12 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
 from node.backup.create import BackupResult, back_up_and_record
+from node.backup.destinations.absence import AbsentDisk, withdraw_wiped
 from node.backup.destinations.cache import read_access
 from node.backup.destinations.connection import (
     create_directory,
@@ -21,26 +22,32 @@ from node.backup.destinations.connection import (
 )
 from node.backup.destinations.manage import add_destination
 from node.backup.destinations.origin import read_origin
-from node.backup.destinations.presence import key_at
+from node.backup.destinations.presence import all_destinations, key_at
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.rotation import back_up_connected
 from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.destinations.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.backup.erasure import erasing_afterwards
 from node.backup.forget import forget, unlock_destination
-from node.backup.known_destinations import connected_destinations, remember_destination, select_destination
+from node.backup.known_destinations import (
+    connected_destinations,
+    remember_destination,
+    select_destination,
+    suggest_name,
+)
 from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
 from node.backup.restoring.overview import check_readable, describe_backups, format_backup
+from node.backup.restoring.trial import check_may_add
 from node.commands import date_options
 from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.commands.storage import after_restore
 from node.commands.storage.backup_destinations import define_destinations, define_rename, define_retire
-from node.console import Console, format_count, format_time, size
-from node.exits import DONE, NO, UsageError
+from node.console import Console, format_count, format_time, shell_word, size
+from node.exits import DONE, NO, UNAVAILABLE, CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
@@ -54,6 +61,10 @@ from pipeline.clock import wall_ms
 
 # The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
 Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
+Report = tuple[int, dict[str, object]]
+"""The exit code and the JSON fields for one destination."""
+RepeatedCommand = Callable[[argparse.Namespace, Home, Console, ObjectStore, Callable[[], Secrets]], Report]
+"""Its last argument unlocks the vault, once for all destinations."""
 
 
 def _with_destination(command: Command) -> CommandHandler:
@@ -61,17 +72,101 @@ def _with_destination(command: Command) -> CommandHandler:
 
     @wraps(command)
     def run(args: argparse.Namespace, home: Home, console: Console) -> int:
-        config = _settings(args, home)
-        option = getattr(args, "destination_option", "--to")
-        if not config.backup_to and (used := load_backup_status(home.backups).place):
-            raise UsageError(
-                f"no backup destination is set: add {option} {shlex.quote(used)} for that of the last backup, "
-                "or set backup.to in config.toml"
-            )
-        with open_destination(config, partial(_socks, home, config, console), option) as store:
+        with _open_selected(args, home, console) as store:
             return command(args, home, console, store)
 
     return run
+
+
+@contextmanager
+def _open_selected(args: argparse.Namespace, home: Home, console: Console) -> Iterator[ObjectStore]:
+    config = _settings(args, home)
+    option = getattr(args, "destination_option", "--to")
+    if not config.backup_to and (used := load_backup_status(home.backups).place):
+        raise UsageError(
+            f"no backup destination is set: add {option} {shlex.quote(used)} for that of the last backup, "
+            "or set backup.to in config.toml"
+        )
+    try:
+        with open_destination(config, partial(_socks, home, config, console), option) as store:
+            yield store
+    except CommandError:
+        wanted = config.backup_to
+        may_be_name = "/" not in wanted and not os.path.lexists(wanted)
+        if may_be_name and (question := suggest_name(wanted, all_destinations(home.backups))):
+            console.warn(f"there is no destination named {wanted}: {question}")
+        raise
+
+
+def _with_each_destination(command: RepeatedCommand) -> CommandHandler:
+    """Wrap a command so that it runs at the destination that the options name, or else at all connected ones."""
+
+    @wraps(command)
+    def run(args: argparse.Namespace, home: Home, console: Console) -> int:
+        keys = cache(partial(unlock, home, args.passphrase_file))
+        targets = _default_targets(args, home)
+        absent = _mention_absent(args, home, console)
+        if not targets or len(targets) + len(absent) < 2:
+            with _open_selected(args, home, console) as store:
+                code, fields = command(args, home, console, store, keys)
+            console.result(fields)
+            return code
+        reports, failures = list[Report](), dict[str, CommandError]()
+        for location in (config.backup_to for config in targets):
+            name = _name_at(home, location)
+            console.say(f"{name} ({location}):")
+            selected = argparse.Namespace(**vars(args), to=location)
+            try:
+                with explain_os_errors(f"{location} cannot be used"), _open_selected(selected, home, console) as store:
+                    code, fields = command(selected, home, console, store, keys)
+                reports.append((code, {**fields, "name": name}))
+            except CommandError as error:
+                console.warn(f"{name}: {error}")
+                failures[location] = error
+        return _report_all(console, reports, failures, absent)
+
+    return run
+
+
+def _default_targets(args: argparse.Namespace, home: Home) -> list[Config]:
+    """Return the connected automatic destinations, backup.to first, or none if the options select a destination."""
+    if _is_for_one_destination(args) or not home.settings.exists():
+        return []
+    configured = location_of(home.config().backup_to)
+    return sorted(connected_destinations(home), key=lambda config: location_of(config.backup_to) != configured)
+
+
+def _name_at(home: Home, location: str) -> str:
+    key = key_at(home.backups, location)
+    return next((each.name for each in all_destinations(home.backups) if each.key == key), location)
+
+
+def _mention_absent(args: argparse.Namespace, home: Home, console: Console) -> list[AbsentDisk]:
+    """Name and return the automatic destinations that a command for all of them skips."""
+    if _is_for_one_destination(args) or not home.settings.exists():
+        return []
+    configured = home.config().backup_to
+    absent = [disk for disk in withdraw_wiped(BackupPaths.of(home)) if disk.destination.is_automatic(configured)]
+    for disk in absent:
+        (console.warn if disk.is_wiped else console.say)(f"Skipped: {disk.message}.")
+    return absent
+
+
+def _report_all(
+    console: Console, reports: list[Report], failures: dict[str, CommandError], absent: list[AbsentDisk]
+) -> int:
+    """Print the JSON result for several destinations, whose top level is the worst report. Return the exit code."""
+    if not reports:
+        raise next(iter(failures.values()))
+    failed = [{"place": location, "error": str(failure)} for location, failure in failures.items()]
+    failed += [{"place": disk.destination.location, "error": disk.message} for disk in absent if disk.is_wiped]
+    code, worst = max(reports, key=lambda report: report[0])
+    if failed:
+        code = max((failure.code for failure in failures.values()), default=UNAVAILABLE)
+        worst = {**worst, "ok": False} if "ok" in worst else worst
+    skipped = [disk.destination.name for disk in absent]
+    console.result({**worst, "destinations": [fields for _, fields in reports], "failed": failed, "skipped": skipped})
+    return code
 
 
 def _settings(args: argparse.Namespace, home: Home) -> Config:
@@ -110,7 +205,13 @@ def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
     with permanent_imports():
         from node.lost_files import BACKUP_CHECKS
 
-    if _is_for_one_destination(args) or not home.settings.exists() or len(targets := connected_destinations(home)) < 2:
+    if args.init and "to" not in args:
+        added = [each for each in all_destinations(home.backups) if each.is_added and not each.is_retired]
+        if any(not each.was_at(home.config().backup_to) for each in added):
+            raise UsageError("there are several destinations: name the one that starts over with --to")
+    targets = _default_targets(args, home)
+    absent = _mention_absent(args, home, console)
+    if not targets or len(targets) + len(absent) < 2:
         return _with_destination(_back_up_to)(args, home, console)
     home.check()
     secrets = unlock(home, args.passphrase_file)
@@ -129,12 +230,7 @@ def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
     failures = {run.location: run.failure for run in runs if run.failure is not None}
     for location, failure in failures.items():
         console.warn(f"the backup to {location} failed: {failure}")
-    code = max((failure.code for failure in failures.values()), default=DONE)
-    if not reports:
-        raise next(iter(failures.values()))
-    failed = [{"place": location, "error": str(failure)} for location, failure in failures.items()]
-    console.result({**reports[0], "destinations": reports, "failed": failed})
-    return code or (NO if any(report["faults"] for report in reports) else DONE)
+    return _report_all(console, [(NO if each["faults"] else DONE, each) for each in reports], failures, absent)
 
 
 @_with_destination
@@ -151,10 +247,14 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
         create_directory(store.root)
     else:
         probe_destination(store, append_only=config.backup_append_only)
+    check_may_add(BackupPaths.of(home), secrets, store)
     added = add_destination(home, config, store, args.name)
     console.logged_outcome = "succeeded"
-    console.say(f"{added.name} gets automatic backups while Lucid runs.")
-    offer_login_start(home, console, args.passphrase_file)
+    if is_trial(home.backups):  # the backup may still be refused
+        console.say(f"{added.name} was added.")
+    else:
+        console.say(f"{added.name} gets automatic backups while Lucid runs.")
+        offer_login_start(home, console, args.passphrase_file)
     args.to = store.title  # it may have been given by its former name
     return _back_up_to(args, home, console, store, secrets)
 
@@ -210,7 +310,7 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
     if made.destination.is_retired:
-        warnings = [*warnings, f"{label} is retired, and counts as protection only after `lucid-node backup add`"]
+        warnings = [*warnings, f"{label} is retired, and counts as protection only after `lucid-node backup add DEST`"]
     for warning in warnings:
         console.warn(warning)
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
@@ -219,12 +319,14 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
     return {**names, **sizes, "faults": made.faults, "warnings": warnings}
 
 
-@_with_destination
-def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+@_with_each_destination
+def list_snapshots(
+    args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, keys: Callable[[], Secrets]
+) -> Report:
     """List the snapshots at the destination."""
     from node.backup.deletions.restoring import restored_counts
 
-    del home
+    del home, keys
     try:
         opened = _open_backup(args, store)
     except SeveralBackupsError as several:
@@ -259,8 +361,7 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
     if not listed:
         console.say(f"{no_snapshot(catalog)}.")
     damaged = [snapshot_id(name) for name in catalog.damaged]
-    console.result({"place": store.title, "of": opened.series.name, "copies": listed, "damaged": damaged})
-    return DONE
+    return DONE, {"place": store.title, "of": opened.series.name, "copies": listed, "damaged": damaged}
 
 
 @_with_destination
@@ -366,15 +467,17 @@ def _print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -
         console.say(f"  {format_backup(overview)}")
 
 
-@_with_destination
-def check_backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+@_with_each_destination
+def check_backup(
+    args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, keys: Callable[[], Secrets]
+) -> Report:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
     from node.backup.checks.results import CheckScope, check_summary, describe_coverage
     from node.backup.restore_test import RestoreTest, lacks_vault
     from node.lost_files import BACKUP_CHECKS
 
     home.check()
-    held = unlock(home, args.passphrase_file)
+    held = keys()
     source = BackupSource.of(home, BACKUP_CHECKS)
     if args.keys is None and lacks_vault(source, held, store):  # the test reports that, and checks the rest
         series = OpenedSeries(SnapshotSeries.of(held), held, seal_vault(held, None))
@@ -408,10 +511,8 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
     if check["percent"] is not None:
         console.say(f"Coverage: {describe_coverage(check['percent'])}.")
     same_disk = _report_same_disk(home, store, console)
-    console.result(
-        {"place": store.title, "ok": not drill.faults, "same_disk": same_disk, "check": check, **asdict(drill)}
-    )
-    return NO if drill.faults else DONE
+    fields = {"place": store.title, "ok": not drill.faults, "same_disk": same_disk, "check": check, **asdict(drill)}
+    return NO if drill.faults else DONE, fields
 
 
 @_with_destination
@@ -424,6 +525,9 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, sto
             "append-only mode removes nothing: add --no-append-only, and --keys-file with credentials that may delete"
         )
     home.check()
+    for other in _default_targets(args, home)[1:]:  # a removal reaches no further than it was asked to
+        name = _name_at(home, other.backup_to)
+        console.warn(f"{name} keeps its snapshots: to remove them there, add --to {shell_word(name)}")
     before = None if args.before is None else Millis(args.before)
     secrets = unlock(home, args.passphrase_file)
     with erasing_afterwards(home, secrets, console.warn):
@@ -436,11 +540,13 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, sto
     return NO if result.kept else DONE
 
 
-@_with_destination
-def remove_locks(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+@_with_each_destination
+def remove_locks(
+    args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, keys: Callable[[], Secrets]
+) -> Report:
     """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
-    secrets = unlock(home, args.passphrase_file)
+    secrets = keys()
     append_only = _settings(args, home).backup_append_only
     removed, staying = unlock_destination(
         BackupPaths.of(home), secrets, store, append_only=append_only, everything=args.all
@@ -449,8 +555,7 @@ def remove_locks(args: argparse.Namespace, home: Home, console: Console, store: 
     console.logged_outcome = "succeeded" if removed else None
     for holder in staying:
         console.warn(f"the lock of {holder} is not stale: --all removes it")
-    console.result({"place": store.title, "removed": removed, "locks": staying})
-    return NO if staying else DONE
+    return NO if staying else DONE, {"place": store.title, "removed": removed, "locks": staying}
 
 
 def _open_backup(
@@ -620,7 +725,11 @@ def _define_add(parser: CommandParser) -> None:
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(not_logged(list_snapshots), examples=["lucid-node backup list --from /media/disk/lucid"])
+    parser.describe(
+        not_logged(list_snapshots),
+        "Without --from, lists those of every connected automatic destination.",
+        examples=["lucid-node backup list --from /media/disk/lucid"],
+    )
     _add_source(parser)
     _add_node(parser)
 
@@ -678,7 +787,8 @@ def _define_add_sessions(parser: CommandParser) -> None:
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
         not_logged(check_backup),
-        "Exits with 1 if the backup would not restore everything.",
+        "Without --from, checks every connected automatic destination. "
+        "Exits with 1 if a backup would not restore everything.",
         examples=["lucid-node backup check --from /media/disk/lucid"],
     )
     _add_source(parser)
@@ -721,7 +831,11 @@ def _define_forget(parser: CommandParser) -> None:
 
 
 def _define_unlock(parser: CommandParser) -> None:
-    parser.describe(logged(remove_locks), "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
+    parser.describe(
+        logged(remove_locks),
+        "Without --to, unlocks every connected automatic destination. Exits with 1 if a lock remains.",
+        examples=["lucid-node backup unlock"],
+    )
     _add_destination(parser, "--to")
     parser.add_argument(
         "--all", action="store_true", help="remove all locks; a backup that is still running then stops"

@@ -40,6 +40,7 @@ def show_destinations(args: argparse.Namespace, home: Home, console: Console) ->
                 "sessions": status.sessions,
                 "pending_deletions": status.pending_deletions,
                 "check": check,
+                "old_passphrase": status.has_old_passphrase,
             }
         )
     if not rows:
@@ -58,6 +59,8 @@ def _describe(status: DestinationStatus, check: CheckSummary) -> Iterator[str]:
     yield f"  check        {describe_check(check)}"
     if status.pending_deletions:
         yield f"  to erase     {format_count(status.pending_deletions, 'deleted session')}"
+    if status.has_old_passphrase:
+        yield "  passphrase   only an earlier one opens it, until its next backup"
     for problem in filter(None, (account.trouble, status.failed_check)):
         yield f"  problem      {problem}"
 

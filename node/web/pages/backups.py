@@ -13,7 +13,13 @@ from node.backup.destinations.cache import read_cached_snapshots
 from node.backup.destinations.manage import DestinationStatus, list_destinations
 from node.backup.destinations.presence import backup_targets
 from node.backup.destinations.repository import HomeCopy
-from node.backup.last_run import SCRUB, incomplete_warning, load_backup_status, load_failed_checks, overdue_warning
+from node.backup.last_run import (
+    SCRUB,
+    incomplete_warning,
+    load_failed_checks,
+    load_overdue_warning,
+    load_shown_status,
+)
 from node.backup.options import effective_config
 from node.control.client import ask
 from node.exits import CommandError
@@ -59,10 +65,10 @@ def backups(home: Home) -> _BackupsView:
     if configured:  # asked first, so that the result of a job that has just ended is shown
         with suppress(CommandError, OSError):
             job = ask(home.path, BACKUPS)
-    account = load_backup_status(home.backups)
+    account = load_shown_status(home.backups)
     status = protection_status(home)
     warnings = dict(status["backup_warnings"])
-    if configured and (late := overdue_warning(account, wall_ms())):
+    if configured and (late := load_overdue_warning(home.backups, wall_ms())):
         warnings["backup.late"] = late
     elif incomplete := incomplete_warning(account):
         warnings.setdefault("backup.failed", incomplete)

@@ -1,12 +1,15 @@
 """The overview page: the main jobs, the node's health and problems, its recent recordings, and its charts."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.alerts.findings import Finding
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
+from node.files.failures import activity_for
 from node.health.calls import STATUS
 from node.health.doctor import check_daemon, run_checks, status_findings
 from node.health.isolation import reaches_no_member
@@ -17,6 +20,7 @@ from node.sessions.listing import recorder_of
 from node.sessions.protection import KnownBackups
 from node.sessions.recording.pause_control import recorder_state, screen_recorders
 from node.sharing.calls import DESKS
+from node.upkeep.schedule import UpkeepJob
 from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
@@ -71,6 +75,7 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
     findings += [("daemon", finding) for finding in of_daemon]
     seen = {finding.code for _, finding in findings}
     findings += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
+    findings = _name_backup_work(findings, diagnosis.stored["failed_work"])
     newest = _newest(home, status["newest"], annotations)
     shared = {desk["session"] for desk in desks}
     recorders = [folder for folder in screen_recorders(home.journals).values() if folder.name not in shared]
@@ -86,6 +91,19 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
         "has_destination": bool(home.config().backup_to),
         "recorders": [recorder_state(folder) for folder in recorders],
     }
+
+
+def _name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[str, str]) -> list[tuple[str, Finding]]:
+    """Give the failed jobs that work on backups a code of their own, for which the page has advice and a link."""
+    jobs = UpkeepJob.BACKUP, UpkeepJob.ERASURE, UpkeepJob.READ_BACK, UpkeepJob.DRILL, UpkeepJob.FULL_DRILL
+    messages = {failed_work.get(activity_for("upkeep", job)) for job in jobs}
+    if any(finding.code == "backup.failed" for _, finding in findings):
+        repeated = failed_work.get(activity_for("upkeep", UpkeepJob.BACKUP))
+        findings = [(name, finding) for name, finding in findings if finding.mend != repeated]
+    return [
+        (name, replace(finding, code="work.backups") if finding.mend in messages else finding)
+        for name, finding in findings
+    ]
 
 
 def _newest(home: Home, rows: Sequence[Any], annotations: Mapping[str, Any]) -> list[dict[str, Any]]:

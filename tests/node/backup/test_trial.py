@@ -9,9 +9,10 @@ import trio
 
 from consensus.ids import Digest, SessionId
 from node.backup.restoring.trial import replace_original
+from node.backup.scheduler import back_up_job
 from node.cli import main
 from node.console import Console
-from node.health.status import protection_status
+from node.health.status import protection_status, stored_status
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING
@@ -40,7 +41,8 @@ def session(machine: Machine) -> str:
 def trial(machine: Machine, session: str) -> Machine:
     """A restore by a script that gave no answer."""
     restored = machine.at("trial")
-    assert machine.backup("restore", restored.path, "--keys", machine.home.vault).result["trial"]
+    outcome = machine.backup("restore", restored.path, "--keys", machine.home.vault)
+    assert outcome.result.get("trial"), outcome.stderr
     return restored
 
 
@@ -90,7 +92,8 @@ def test_terminal_asks(
     assert (trial_findings(new), new.backup().code) == (findings, code)
 
 
-def test_network_and_external_storage_wait_too(trial: Machine, session: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("joins_later", [False, True])
+def test_network_and_external_storage_wait_too(trial: Machine, session: str, tmp_path: Path, joins_later: bool) -> None:
     home, replica = trial.home, Digest(bytes(32))
     (external := tmp_path / "external").mkdir()
     home.write_settings({"store_chunks_to": str(external), "store_chunks_here_gb": 0})
@@ -101,12 +104,14 @@ def test_network_and_external_storage_wait_too(trial: Machine, session: str, tmp
             await ChunkOffloader(
                 offload_settings(home), trial.secrets.identity_seed, opened.store, opened.chunks
             ).run_once()
-            home.network.touch()
+            if not joins_later:
+                home.network.touch()
             index, host = Annotations(opened.store, opened.chunks, trial.secrets), AsyncMock()
             deletions = SessionDeleter(opened.library, index, wall_ms)
             worker = DeletionWorker(host, deletions, Mock(), Mock())
             await opened.store.commit([Put(LEAVING, (replica,), b"")])
             await deletions.delete(SessionId(bytes.fromhex(session)), Cause.RETENTION)
+            home.network.touch()
             for is_erased in (False, True):
                 assert await worker.release() == is_erased
                 await opened.remove_offloaded()
@@ -121,3 +126,15 @@ def test_restore_keeps_the_key_test(machine: Machine, session: str) -> None:
     machine.run("keys", "check", "--from", machine.home.vault)
     machine.backup()
     assert load_key_test(machine.restore("new")[1].home.drill) == load_key_test(machine.home.drill) is not None
+
+
+def test_declared_trial_is_not_told_to_back_up(machine: Machine, session: str, disk: Path) -> None:
+    made = machine.run("backup", "add", disk, "--name", "Blue").result["at"]
+    _, trial = machine.restore("trial", "--trial")
+    trial.run("delete", session, "--yes")
+    assert trial.run("backup", "add", disk, "--name", "Green").code == 3
+    assert not back_up_job(trial.home, trial.secrets, Mock(), None).obstacle
+    status = stored_status(trial.home)
+    assert status["backup"] == {"place": str(disk), "made": made, "drilled": 0, "late": None, "trouble": ""}
+    warning = status["backup_warnings"]["backup.deleted_copies"]
+    assert (warning[:4], "replace-original" in warning, "its disk" in warning) == ("Blue", True, False)

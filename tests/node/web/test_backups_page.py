@@ -6,14 +6,17 @@ from functools import partial
 from html import unescape
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from trio.to_thread import run_sync
 
 from consensus.ids import Millis
+from node.backup.destinations.cache import mark_old_passphrase
 from node.backup.destinations.passphrase import replace_passphrase
 from node.backup.known_destinations import connected_destinations
 from node.backup.last_run import BackupAccount, save_backup_status
+from node.control.client import NoDaemonError
 from node.jobs.start_at_login import login_start
 from node.sessions.keys.key_api import PassphraseApi
 from node.web.auth import RequestRateLimiter
@@ -143,3 +146,15 @@ async def test_login_start_lateness_progress_and_roles(ann: Operator, disk: Path
     del ann.node.control.calls["backups"]
     ann.node.control.add("backups", testing)
     assert 'value="3" max="8"' in await page_of(ann)
+
+
+async def test_pages_name_an_old_passphrase_and_failed_work(
+    ann: Operator, machine: Machine, disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await run_sync(machine.backup)
+    mark_old_passphrase(machine.home.backups, str(disk), is_old=True)
+    assert "Only your earlier passphrase" in (await cards(ann))[0]
+    monkeypatch.setattr("node.health.status.upkeep_problems", lambda *_: {"upkeep.read_back": f"{disk} is full"})
+    for module in ("node.web.pages.overview", "node.health.status"):  # the fake node has no status
+        monkeypatch.setattr(f"{module}.ask", Mock(side_effect=NoDaemonError("stopped")))
+    assert 'has free space. <a href="/backups">' in (await ann.client.get("/")).text
