@@ -155,6 +155,8 @@ async def test_pages_name_an_old_passphrase_and_failed_work(
     mark_old_passphrase(machine.home.backups, str(disk), is_old=True)
     assert "Only your earlier passphrase" in (await cards(ann))[0]
     monkeypatch.setattr("node.health.status.upkeep_problems", lambda *_: {"upkeep.read_back": f"{disk} is full"})
-    for module in ("node.web.pages.overview", "node.health.status"):  # the fake node has no status
+    for module in ("node.web.pages.overview", "node.health.status"):  # the fake node's status is incomplete
         monkeypatch.setattr(f"{module}.ask", Mock(side_effect=NoDaemonError("stopped")))
-    assert 'has free space. <a href="/backups">' in (await ann.client.get("/")).text
+    monkeypatch.setattr("node.web.pages.overview.check_daemon", lambda _home: iter(()))
+    page = (await ann.client.get("/")).text
+    assert 'has free space. <a href="/backups">' in page, page.partition("<main")[2]
