@@ -178,19 +178,27 @@ def back_up(
         warnings = identify(paths.state, secrets, store, known, init=options.init)
         stack.enter_context(locks.writing())
         new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
-        for is_last in (False, True):
+        may_free = not options.append_only and may_erase_elsewhere(paths.state)
+
+        def attempt() -> BackupResult:
+            """Back up. On a full destination, free what can be freed before raising the error."""
             run = _BackupRun(source, new_eraser(), known, locks, options)
             try:
-                made = run.run(reader, stack, progress)
-                break
+                return run.run(reader, stack, progress)
             except DestinationFullError:
-                if options.append_only or not may_erase_elsewhere(paths.state):
+                if not may_free:
                     raise
                 with suppress(DeleteRefusedError, LockedError):  # the full disk is the failure to report
                     prune_without_snapshot(new_eraser().catalog, locks, run.expendable(), reader)
                     erase_without_snapshot(paths.state, new_eraser(), known)
-                if is_last:
-                    raise
+                raise
+
+        try:
+            made = attempt()
+        except DestinationFullError:
+            if not may_free:
+                raise
+            made = attempt()
     note_versioning(store, known)  # the answer to the lock's removal may be the only sign
     return replace(made, warnings=(*warnings, *made.warnings))
 

@@ -28,9 +28,11 @@ def find_in_old_versions(
     store: ObjectStore, series: Iterable[SnapshotSeries], known: DestinationCache, erased: frozenset[SessionId]
 ) -> frozenset[SessionId]:
     """Return those of some erased sessions that may remain. Raises DeleteRefusedError, UnavailableError."""
-    if not erased or not may_keep_versions(store):
+    if not erased:
         return frozenset()
     note_versioning(store, known)
+    if not may_keep_versions(store):
+        return frozenset()
     entries = known.read_note(_NOTE)
     new = {session.hex() for session in erased}.difference(entries)
     if not new and store.old_versions(entries[0]):  # one request instead of a listing of the whole bucket
