@@ -593,8 +593,14 @@ NORMALISERS: Final[Mapping[object, Callable[[str], str]]] = {
 }
 """The normaliser for each metavar. It is applied to an argument before the argument's `type`."""
 
-_SYNONYMS: Final = {"--older-than": "--until", "--before": "--until", "--newer-than": "--since", "--after": "--since"}
-"""Options of other programs. By spelling alone, `--older-than` would suggest `--longer-than`."""
+_SYNONYMS: Final = {
+    "--older-than": "--until",
+    "--before": "--until",
+    "--newer-than": "--since",
+    "--after": "--since",
+    "status": "list",
+}
+"""Words of other programs. By spelling alone, `--older-than` would suggest `--longer-than`."""
 
 
 def suggest(typed: str, known: Iterable[str]) -> str:

@@ -22,12 +22,13 @@ from node.access.devices import (
     Factor,
     device_state,
     editing,
+    revocation_mark,
     set_mark,
 )
 from node.access.prerequisites import check_programs
 from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import check_desktop_account
-from node.exits import CheckFailedError, ErrorId, UsageError
+from node.exits import CheckFailedError, ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.request_fields import check_field
 from node.sharing.links.link import DeviceLink
@@ -231,10 +232,13 @@ def revoke_device(home: Home, name: str) -> AccessDevice:
             try:
                 editor.save(replace(editor.record, devices=others))
             except OSError as error:
+                locked_out = f"“{device.name}” is locked out, but stays in the list"
+                with explain_os_errors(f"{locked_out} as suspended. Do not confirm it, but revoke it again later"):
+                    set_mark(revocation_mark(home, device), is_set=True)  # an empty file needs no free block
                 raise CheckFailedError(
-                    f"“{device.name}” is locked out, but stays in the list as suspended ({error.strerror}): "
-                    "revoke it again once the disk can be written"
+                    f"{locked_out} ({error.strerror}): revoke it again once the disk can be written"
                 ) from error
+            set_mark(revocation_mark(home, device), is_set=False)
     finally:
         apply_withdrawal(home)
     return device
@@ -245,7 +249,9 @@ def confirm_device(home: Home, name: str) -> AccessDevice:
     home.check()
     with editing(home) as editor:
         device = editor.record.find(name)
-        if device_state(home, device, wall_ms()) is DeviceState.EXPIRED:
+        if (state := device_state(home, device, wall_ms())) is DeviceState.REVOKED:
+            raise CheckFailedError(f"“{device.name}” is revoked: revoke it again to remove it, then add a new device")
+        if state is DeviceState.EXPIRED:
             raise CheckFailedError(
                 f"“{device.name}” has expired: renew it with `lucid-node access change NAME --lasts TIME`"
             )
@@ -275,7 +281,9 @@ def _check_unused(editor: AccessEditor, device: AccessDevice) -> None:
         other.id != device.id and other.name.casefold() == device.name.casefold() for other in editor.record.devices
     ):
         raise UsageError(
-            f"a device is already called “{device.name}”: choose another name, or revoke it first", ErrorId.NAME_TAKEN
+            f"a device is already called “{device.name}”: choose another name, "
+            "or change that device with `lucid-node access change NAME`",
+            ErrorId.NAME_TAKEN,
         )
 
 

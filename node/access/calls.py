@@ -22,9 +22,23 @@ class ListenerState(TypedDict):
     """The session of each device that is visiting, by device ID. It is empty until the recording has started."""
     desktops: list[str]
     """The devices whose virtual desktop is running."""
+    waiting: NotRequired[list[str]]
+    """Those of `visits` that the owner has yet to admit."""
+    failing: NotRequired[list[str]]
+    """Those of `desktops` whose command has failed, and waits for its next attempt."""
+
+
+class KeepVisitArguments(TypedDict):
+    """A device's ID, and the second factor that it is about to get, as that is stored."""
+
+    device: str
+    credential: str
 
 
 APPLY: Final = DaemonCall("apply", NoFields, ListenerState, "Apply the stored changes, and describe the listener.")
+KEEP_VISIT: Final = DaemonCall(
+    "keep", KeepVisitArguments, NoFields, "Let a running visit outlast one new second factor."
+)
 PROBE: Final = DaemonCall("probe", NoFields, NoFields, "Fetch the sign-in page through Tor, or fail with the reason.")
 
 

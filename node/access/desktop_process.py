@@ -9,6 +9,7 @@ import pwd
 import select
 import signal
 import socket
+import tempfile
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -90,7 +91,9 @@ async def _show(
             variables["application"] = await nursery.start(offer_runs, run)
         else:
             default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
-            nursery.start_soon(keep_session, home, order["device"], display, run, default)
+            mark = Path(tempfile.gettempdir()) / "lucid-failing"
+            variables["failing"] = str(mark)
+            nursery.start_soon(keep_session, home, order["device"], display, run, default, mark)
             if not desktop.session:
                 nursery.start_soon(virtual_desktop.maximise_terminal, display)
         await lifetime.serve(channel, variables | {"since": str(wall_ms()), "kind": order.get("kind", "")})

@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 from functools import partial
-from math import inf
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
 
@@ -54,6 +53,8 @@ class DeviceState(StrEnum):
     SUSPENDED = "suspended"
     EXPIRED = "expired"
     CLOCK_WRONG = "clock wrong"
+    REVOKED = "revoked"
+    """It is still listed only because the list could not be written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,8 +189,15 @@ def set_mark(path: Path, *, is_set: bool) -> None:
     durable.sync(path.parent)
 
 
+def revocation_mark(home: Home, device: AccessDevice) -> Path:
+    """Return the mark of a revoked device that could not be removed from the list."""
+    return home.access_confirmed / f"{device.id}.revoked"
+
+
 def device_state(home: Home, device: AccessDevice, now: Millis) -> DeviceState:
     """Decide whether a device may sign in, or stay."""
+    if revocation_mark(home, device).exists():
+        return DeviceState.REVOKED
     if device.has_expired or (device.expires is not None and now >= device.expires):
         return DeviceState.EXPIRED
     if not (home.access_confirmed / device.id).exists():
@@ -207,10 +215,14 @@ def change_refusal(signed_in: AccessDevice, current: AccessDevice) -> str:
         not {*signed_in.rights} <= {*current.rights}
         or (signed_in.is_owner and not current.is_owner)
         or (current.needs_admission and not signed_in.needs_admission)
-        or (current.idle_s or inf) < (signed_in.idle_s or inf)
         or current.desktop.application != signed_in.desktop.application
     )
     return "the machine's owner has changed what this device may do: sign in again" if is_restricted else ""
+
+
+def keeps_former_desktop(device: AccessDevice) -> bool:
+    """Return whether a desktop with an earlier command may stay. A guest's new one may be meant to remove a shell."""
+    return not device.desktop.application and (device.is_owner or not device.desktop.session)
 
 
 def note_expiries(home: Home, record: AccessRecord, now: Millis) -> None:
@@ -222,10 +234,11 @@ def note_expiries(home: Home, record: AccessRecord, now: Millis) -> None:
                     editor.put(replace(current, has_expired=True))
 
 
+REVOKED: Final = "the machine's owner has revoked this device"
 REFUSALS: Final = {
+    DeviceState.REVOKED: REVOKED,
     DeviceState.SUSPENDED: "this device is suspended: ask the owner to run `lucid-node access confirm NAME`",
     DeviceState.EXPIRED: "this device's access has expired: ask the machine's owner to renew it",
     DeviceState.CLOCK_WRONG: "the machine's clock is behind, so it cannot check this device's expiry: tell its owner",
 }
 """What a device that has proven its second factor is told."""
-REVOKED: Final = "the machine's owner has revoked this device"

@@ -4,6 +4,7 @@ GET /access             the viewer, which is the same on every machine
 POST /access            a sign-in (node/sharing/links/sign_in_messages)
 /visit/VISIT/…          relayed to the gateway of that visit's session
 DELETE /visit/VISIT/    ends the visit
+GET /visit/VISIT/       410 if the visit has ended with the revocation of its device
 """
 
 import json
@@ -15,6 +16,7 @@ import trio
 from trio_websocket import ConnectionClosed, HandshakeError
 
 from consensus.ids import NodeId
+from node.access.devices import REVOKED
 from node.access.visits import DeviceSession, Visits
 from node.exits import CheckFailedError
 from node.log import EventLog
@@ -65,6 +67,8 @@ class AccessGateway:
         if visit is not None and request.method == b"DELETE":
             visit.end("you have disconnected")
             return await http.answer(200, b"")
+        if visit is not None and request.method == b"GET":
+            return await http.answer(410 if visit.ending == REVOKED else 200, b"")
         return await self._answer_stranger(http, request, path, body)
 
     async def _answer_stranger(self, http: HttpConnection, request: HttpRequest, path: str, body: bytes) -> bool:

@@ -9,14 +9,13 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.access.calls import APPLY, PROBE, ListenerState
+from node.access.calls import APPLY, KEEP_VISIT, PROBE, KeepVisitArguments, ListenerState
 from node.access.desktops.control import RESTART, RESTARTED, DesktopRestartArguments, DesktopRestartResult
 from node.access.devices import (
     REFUSALS,
     REVOKED,
     AccessRecord,
     DeviceState,
-    change_refusal,
     device_state,
     editing,
     load_record,
@@ -127,8 +126,8 @@ class AccessListener:
         for visit in self.visits.running:
             if reason := refusal(visit.device.id):
                 visit.end(reason)
-            elif record and (current := record.get(visit.device.id)) and (why := change_refusal(visit.device, current)):
-                visit.end(why)
+            elif record and (current := record.get(visit.device.id)):
+                visit.apply_change(current)
         for device in self.desktops.devices:
             if refusal(device) and not self.problem and not self.visits.is_sealing(device):
                 self.desktops.end(device)
@@ -261,7 +260,15 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
             "problem": LOCKED if is_locked else listener.problem or publication.reachability.problem,
             "visits": {visit.device.id: visit.session for visit in listener.visits.running},
             "desktops": listener.desktops.devices,
+            "waiting": [visit.device.id for visit in listener.visits.running if visit.is_waiting],
+            "failing": listener.desktops.failing,
         }
+
+    async def keep_visit(request: Request[KeepVisitArguments]) -> NoFields:
+        for visit in listener.visits.running:
+            if visit.device.id == request.args["device"]:
+                visit.kept_credentials.add(request.args["credential"])
+        return {}
 
     async def probe(_request: Request[NoFields]) -> NoFields:
         await publication.probe()
@@ -272,6 +279,7 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
 
     control = ControlServer(home.access_local, log)
     control.register(APPLY, apply)
+    control.register(KEEP_VISIT, keep_visit)
     control.register(RESTART, restart)
     control.register(PROBE, probe)
     control.register(LINK, lambda request: LinkApi(publication.tor).publish(request))

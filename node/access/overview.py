@@ -43,7 +43,11 @@ class AccessDeviceRow(TypedDict):
     last_used: int | None
     session: str | None
     """The session of its visit; empty while that starts, and None without a visit."""
+    waiting: bool
+    """Whether that visit waits for the owner's admission."""
     desktop_running: bool
+    desktop_failing: bool
+    """Whether that desktop shows only that its command has failed."""
 
 
 class AccessOverview(TypedDict):
@@ -89,6 +93,8 @@ def access_overview(home: Home) -> AccessOverview:
             last_used=device.last_used,
             session=listener["visits"].get(device.id) if listener else None,
             desktop_running=listener is not None and device.id in listener["desktops"],
+            waiting=listener is not None and device.id in listener.get("waiting", ()),
+            desktop_failing=listener is not None and device.id in listener.get("failing", ()),
         )
 
     return AccessOverview(

@@ -15,6 +15,7 @@ from consensus.backoff import doubled
 from consensus.ids import Millis, NodeId
 from node.access.devices import REFUSALS, AccessDevice, AccessRecord, Factor, device_state, editing
 from node.access.reports import AccessReports
+from node.access.visiting.endings import unrecordable_refusal
 from node.access.visiting.reserve import RescueReserve
 from node.console import span
 from node.exits import CheckFailedError, UnavailableError
@@ -76,7 +77,8 @@ class SignInGuard:
             used = None if step is None else await trio.to_thread.run_sync(self._use, device, step)
         except CheckFailedError as error:
             self._forgive(device)
-            await self._reports.refused(device, str(error))
+            withheld = f" (cause: {error.__cause__})" if error.__cause__ and not device.is_owner else ""
+            await self._reports.refused(device, f"{error}{withheld}")
             raise
         if used is None:
             await self._reports.failed_attempt(device, failures, is_alerted=_is_alerted(failures))
@@ -111,7 +113,7 @@ class SignInGuard:
                 with self._reserve.space_for(current):
                     editor.put(used := replace(current, last_used=now, last_step=step))
         except UnavailableError as error:
-            raise CheckFailedError(f"the visit cannot be recorded, so nobody may come in: {error}") from error
+            raise CheckFailedError(unrecordable_refusal(device, error)) from error
         return used
 
 

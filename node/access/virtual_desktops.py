@@ -15,7 +15,7 @@ from node.access.children import Fields, ParentChannel
 from node.access.desktops.accounts import login_refusal
 from node.access.desktops.control import ENDING_S, connect_desktop, end_desktop, started_desktops
 from node.access.desktops.launch import launch_desktop
-from node.access.devices import AccessDevice, DeviceDesktop
+from node.access.devices import AccessDevice, DeviceDesktop, keeps_former_desktop
 from node.exits import UnavailableError, error_from_json
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
@@ -34,6 +34,17 @@ class _RunningDesktop:
     has_ended: trio.Event = field(default_factory=trio.Event)
     reply: Fields = field(default_factory=dict)
     """The desktop's description of itself, or else `error`."""
+
+    @property
+    def is_failing(self) -> bool:
+        return os.path.exists(self.reply.get("failing", ""))
+
+    def suits(self, device: AccessDevice, kind: str) -> bool:
+        """Return whether it is of the kind that a device should get, or differs only in a command that may stay."""
+        if self.reply["kind"] == kind:
+            return True
+        has_same_reach = self.reply["kind"].split(":")[:2] == kind.split(":")[:2]
+        return has_same_reach and keeps_former_desktop(device) and not self.is_failing
 
 
 class VirtualDesktops:
@@ -61,6 +72,11 @@ class VirtualDesktops:
         return [*self._running]
 
     @property
+    def failing(self) -> list[str]:
+        """The IDs of the devices whose desktop's command has failed, and waits for its next attempt."""
+        return [device for device, desktop in self._running.items() if desktop.is_failing]
+
+    @property
     def displays(self) -> set[str]:
         """The names of the running displays."""
         replies = [*(desktop.reply for desktop in self._running.values()), *self._temporary.values()]
@@ -73,7 +89,7 @@ class VirtualDesktops:
         while desktop := self._running.get(device.id):
             await desktop.has_started.wait()
             is_usable = not desktop.scope.cancel_called and os.path.exists(desktop.reply.get("XAUTHORITY", ""))
-            if is_usable and desktop.reply["kind"] == order["kind"]:
+            if is_usable and desktop.suits(device, order["kind"]):
                 return _opened(desktop.reply)
             desktop.scope.cancel()
             await desktop.has_ended.wait()
@@ -111,7 +127,7 @@ class VirtualDesktops:
             await desktop.has_ended.wait()
 
     def _order(self, device: str, desktop: DeviceDesktop) -> Fields:
-        # A desktop is replaced when its kind changes, so this text must stay the same in later releases.
+        # A desktop may be replaced when its kind changes, so this text must stay the same in later releases.
         kind = f"{desktop.account}:{desktop.is_sandboxed:d}:{desktop.session}"
         hidden = self._hidden and os.path.abspath(self._hidden)
         return {"device": device, "desktop": pack(desktop).hex(), "hidden": hidden, "kind": kind}

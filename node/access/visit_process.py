@@ -2,7 +2,8 @@
 
 It sends `{"session": …}` once the session's opening is stored and the device may come in, and ends the session when it
 receives `{"stop": REASON}`. It sends `{"ended": REASON}` when the guest can no longer return, and the first message
-again once the session is sealed. `{"waiting": GUEST}` says that the guest waits for the owner's admission.
+again once the session is sealed. `{"waiting": GUEST}` says that the guest waits for the owner's admission, and
+`{"admitted": ""}` that the guest is in. `{"idle": SECONDS}` gives it a new idle limit, or none with 0.
 """
 
 import getpass
@@ -27,7 +28,7 @@ with permanent_imports():
     from node.access.machine.sleep import inhibit_sleep
     from node.access.reports import unlocked_alert
     from node.access.sandbox import desktop_files
-    from node.access.visiting.endings import DECLINED, INTERRUPTED
+    from node.access.visiting.endings import DECLINED, INTERRUPTED, no_space_ending
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
     from node.access.visiting.screen_lock import lock_again
     from node.access.visiting.supervision import end_when_idle, wait_for_ending
@@ -40,6 +41,7 @@ with permanent_imports():
     from node.net.nursery import bare_nursery
     from node.sessions.device_notes import device_note
     from node.sessions.local import LocalSessions
+    from node.sessions.recording.disk_space import NoRecordingSpaceError
     from node.sessions.recording.recorder import Recorder
     from node.sharing.application.command import application_name
     from node.sharing.application.runs import request_run
@@ -54,6 +56,7 @@ with permanent_imports():
     from node.wallet.child_keys import receive_keys
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights
+    from pipeline.stores import NoSpaceError
 
 _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NODE_KEY: "its node key"}
 
@@ -68,6 +71,8 @@ class _VisitObserver(ShareObserver):
         self._locker = order.get("locker", "")
         self._rescue = rescue
         self._has_application_failed = False
+        self._idle_s = device.idle_s
+        self._idle_watch = trio.CancelScope()
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
         self.stop = trio.Event()
@@ -101,8 +106,8 @@ class _VisitObserver(ShareObserver):
         await self._channel.send(session=desktop.opening.session.hex(), rescue=self._rescue)
         async with bare_nursery() as nursery:
             nursery.start_soon(self._report_waiting, desktop)
-            if self._device.idle_s:
-                nursery.start_soon(end_when_idle, desktop, self._device.idle_s)
+            nursery.start_soon(self._report_admission, desktop)
+            nursery.start_soon(self._limit_idling, desktop)
             why = await wait_for_ending(desktop, is_rescue=bool(self._rescue))
             nursery.cancel_scope.cancel()
         await self._channel.send(ended=why)
@@ -113,14 +118,29 @@ class _VisitObserver(ShareObserver):
             await desktop.wait_changed()
         await self._channel.send(waiting=waiting[0].node.hex())
 
+    async def _report_admission(self, desktop: SharedDesktop) -> None:
+        while not desktop.guests:
+            await desktop.wait_changed()
+        await self._channel.send(admitted="")
+
+    async def _limit_idling(self, desktop: SharedDesktop) -> None:
+        """Apply the idle limit. A new one counts from when it arrives."""
+        while True:
+            with trio.CancelScope() as self._idle_watch:
+                if self._idle_s:
+                    await end_when_idle(desktop, self._idle_s)
+                await trio.sleep_forever()
+
     def on_link_declined(self, guest: NodeId) -> None:  # noqa: ARG002
         if self._commands is not None:
             self._commands.desktop.guest_list.close(DECLINED)
             self._commands.desktop.send_status()
 
     async def follow_orders(self) -> None:
-        """End the visit when the listener says so or has gone."""
-        order = await self._channel.receive() or {}
+        """Take on new idle limits, and end the visit when the listener says so or has gone."""
+        while "idle" in (order := await self._channel.receive() or {}):
+            self._idle_s = int(order["idle"])
+            self._idle_watch.cancel()
         await (self._end(order["stop"]) if "stop" in order else self._end_without_listener())
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:
@@ -150,10 +170,11 @@ def _quota_shortage(home: Home, device: AccessDevice) -> str:
 
 
 def _notices(home: Home, device: AccessDevice, order: Fields, rescue: str) -> list[str]:
-    """Return the messages with which the chat opens."""
-    notices = [order["notice"]]
+    """Return the messages with which the chat opens. The viewer shows the first one over the picture."""
+    notices = list[str]()
     if rescue:
         notices.append(f"This rescue visit lasts at most {RESCUE_S // 60} minutes, because {rescue}. Free some space.")
+    notices.append(order["notice"])
     if device.is_owner and (warning := settings_warning(home)):
         notices.append(shorten(f"Correct config.toml: {warning}", 400))
     return [notice for notice in notices if notice]
@@ -208,6 +229,7 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         is_rescue=bool(rescue),
         upload_room=storage.room if is_virtual and device.desktop.is_sandboxed else None,
         account=device.desktop.account if is_virtual else "",
+        no_space_ending=no_space_ending(device),
     )
     observer = _VisitObserver(home, channel, device, order, rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
@@ -215,7 +237,10 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
             nursery.start_soon(observer.follow_orders)
             nursery.start_soon(inhibit_sleep, observer.warn)
             nursery.start_soon(observer.follow_signals, signals)
-            result = await share(home, secrets, request, observer=observer, stop=observer.stop, device=visit)
+            try:
+                result = await share(home, secrets, request, observer=observer, stop=observer.stop, device=visit)
+            except NoRecordingSpaceError as error:  # the cause gives it the identifier that the listener knows
+                raise UnavailableError(str(error)) from NoSpaceError()
             nursery.cancel_scope.cancel()
     if not result.recording.complete:
         raise UnavailableError(f"the recording has ended early: {result.recording.manifest.reason}")

@@ -5,6 +5,7 @@ import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final
@@ -13,10 +14,11 @@ import trio
 
 from consensus.records import pack
 from node.access.children import Fields, ParentChannel, start_child
-from node.access.devices import AccessDevice, DesktopChoice
+from node.access.devices import AccessDevice, DesktopChoice, change_refusal
 from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.reports import AccessReports
 from node.access.virtual_desktops import VirtualDesktops
+from node.access.visiting.endings import failure_ending, unrecordable_refusal
 from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
 from node.access.visiting.screen_lock import ScreenLocks
 from node.exits import CheckFailedError, CommandError, UnavailableError, error_from_json
@@ -56,6 +58,11 @@ class DeviceSession:
         self.secret = secrets.token_bytes(SECRET_BYTES)
         self.port = 0
         self.session = ""
+        self.is_waiting = device.needs_admission
+        self.kept_credentials = set[str]()
+        """The new second factors that the owner lets this visit outlast."""
+        self._idle_s = device.idle_s
+        self._idle_changed = trio.Event()
         self.rescue = ""
         """Why this is a rescue visit; empty for any other."""
         self.has_started = trio.Event()
@@ -75,6 +82,23 @@ class DeviceSession:
             self.has_ended.set()
             for relay in self._relays:
                 relay.deadline = trio.current_time() + GOODBYE_S
+
+    def apply_change(self, current: AccessDevice) -> None:
+        """Follow the stored device: take on its idle limit, and end if it has lost a permission."""
+        if current.credential in self.kept_credentials:
+            current = replace(current, credential=self.device.credential)
+        if why := change_refusal(self.device, current):
+            self.end(why)
+        elif current.idle_s != self._idle_s:
+            self._idle_s = current.idle_s
+            self._idle_changed.set()
+
+    async def send_idle_limits(self, channel: ParentChannel) -> None:
+        """Pass each new idle limit on to the visit's process, until cancelled."""
+        while True:
+            await self._idle_changed.wait()
+            self._idle_changed = trio.Event()
+            await channel.send(idle=str(self._idle_s or 0))
 
     @contextmanager
     def attended(self) -> Iterator[None]:
@@ -190,8 +214,8 @@ class Visits:
                     nursery.cancel_scope.cancel()
         except (CommandError, OSError) as error:
             is_reported = not visit.ending or visit.session
-            is_recordable = visit.session or isinstance(error, _NoDesktopError)
-            visit.end(str(error) if is_recordable else f"the visit cannot be recorded, so nobody may come in: {error}")
+            explain = failure_ending if visit.session else unrecordable_refusal
+            visit.end(str(error) if isinstance(error, _NoDesktopError) else explain(visit.device, error))
             if is_reported:
                 await self._reports.failed(visit.device, str(error))
         visit.end("the session has ended at the machine: sign in again")
@@ -291,11 +315,14 @@ class Visits:
 
         async with bare_nursery() as nursery:
             nursery.start_soon(stop_when_ended)
+            nursery.start_soon(visit.send_idle_limits, channel)
             visit.has_started.set()
             await self._reports.started(visit.device, visit.session, is_virtual=is_virtual, rescue=visit.rescue)
             while "session" not in (message := await _receive(channel, f"the recorder has crashed, {_UNSEALED}")):
                 if "ended" in message:
                     visit.end(message["ended"])
+                elif "admitted" in message:
+                    visit.is_waiting = False
                 elif "waiting" in message:
                     await self._reports.waiting(visit.device, visit.session, message["waiting"])
             nursery.cancel_scope.cancel()

@@ -22,6 +22,8 @@ pytestmark = pytest.mark.component
     ("words", "message"),
     [
         ("recrod", "unknown command 'recrod': did you mean `record`? (see `lucid-node --help`)"),
+        ("access status", "unknown command 'status': did you mean `list`? (see `lucid-node access --help`)"),
+        ("access change laptop --idle 15", "add a unit, as in 15m or 8h (see `lucid-node access change --help`)"),
         ("keys exprot", "unknown command 'exprot': did you mean `export`? (see `lucid-node keys --help`)"),
         ("xyzzy", "unknown command 'xyzzy' (see `lucid-node --help`)"),
         ("record --durtion 5s", "--durtion 5s: did you mean `--duration`? (see `lucid-node record --help`)"),

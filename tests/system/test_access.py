@@ -210,5 +210,6 @@ async def test_browser_signs_in_and_finds_its_windows_again(folder):
         machine.listener.apply()
         await window.page.show(machine.url(added))
         await window.page.says("has revoked this device")
+        await window.until("$('here').hidden")
     assert [name for name, _ in alerts(home)] == ["DeviceVisit"] * 2
     assert [row["complete"] for row in (await typed(home.path, "sessions"))["sessions"]] == [True, True]

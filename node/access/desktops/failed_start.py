@@ -1,10 +1,12 @@
 """What a device's desktop does about a session that fails to start: it alerts the owner, who may repair it."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
 
 import trio
 
-from node.access.devices import AccessDevice, load_record
+from node.access.devices import AccessDevice, load_record, set_mark
 from node.alerts import Alert, queue_alert
 from node.console import shell_word
 from node.exits import CommandError
@@ -13,9 +15,17 @@ from node.sharing.workspace.restarts import RunSession, keep_running
 
 
 async def keep_session(
-    home: Home, device_id: str, display: str, run: RunSession, default: Callable[[], Awaitable[RunSession]] | None
+    home: Home,
+    device_id: str,
+    display: str,
+    run: RunSession,
+    default: Callable[[], Awaitable[RunSession]] | None,
+    mark: Path | None = None,
 ) -> None:
-    """Run a device's session until cancelled. `default` prepares the default session, if `run` is another."""
+    """Run a device's session until cancelled. `default` prepares the default session, if `run` is another.
+
+    The file `mark` exists while a failed session waits for its next attempt.
+    """
 
     async def report(reason: str) -> None:
         if device := await trio.to_thread.run_sync(_current_device, home, device_id):
@@ -33,7 +43,12 @@ async def keep_session(
         except (CommandError, OSError):  # its programs are not installed, so it is not offered
             return None
 
-    await keep_running(display, run, report, repair)
+    def on_failing(is_failing: bool) -> None:
+        if mark:
+            with suppress(OSError):  # the alert and the notice report the failure too
+                set_mark(mark, is_set=is_failing)
+
+    await keep_running(display, run, report, repair, on_failing)
 
 
 def _current_device(home: Home, device_id: str) -> AccessDevice | None:

@@ -5,11 +5,13 @@ from math import inf
 from typing import Literal, TypeVar
 
 from consensus.ids import NodeId
+from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
-from node.access.calls import apply_changes
-from node.access.devices import AccessDevice, DeviceDesktop, Factor, editing
+from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes
+from node.access.devices import AccessDevice, DeviceDesktop, Factor, change_refusal, editing, keeps_former_desktop
 from node.access.managing.presets import usual_rights
 from node.access.sandbox import prepare_transfers
+from node.control.client import ask
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import Level
@@ -31,6 +33,8 @@ class DeviceChange:
     """Whether to generate a password."""
     totp: bool = False
     node: NodeId | None = None
+    keeps_visit: bool | None = None
+    """Whether a running visit outlasts the new second factor. For a generated one, that must be stated."""
     lasts: float | None = None
     """The seconds from now until it expires. Infinity removes this limit, and likewise `idle`."""
     idle: float | None = None
@@ -48,6 +52,10 @@ class DeviceChange:
 
     def checked(self, device: AccessDevice, recorder: int) -> DeviceRequest:
         """Describe the changed device. Raises CommandError as `DeviceRequest.check` does."""
+        if self.keeps_visit is not None and not self.has_factor:
+            raise UsageError(
+                "keeping or ending the visit is a choice for a new second factor: add one, or leave it out"
+            )
         if both := sorted(self.allow & self.deny):
             raise UsageError(f"{', '.join(both)} cannot be both allowed and denied: choose one")
         rights = usual_rights(None, device.policy, self.level) if self.level else frozenset(known_rights(device.rights))
@@ -68,7 +76,23 @@ class DeviceChange:
         request.check_terms()
         if request.desktop != device.desktop:  # a missing program must not prevent taking a right away
             request.check_desktop(recorder)
+        if self.keeps_visit and change_refusal(device, _with_terms(device, request)):
+            raise UsageError("the other changes would end the visit: replace the second factor first, and by itself")
         return request
+
+    def check_visit(self, home: Home, device: AccessDevice) -> bool:
+        """Return whether the device is visiting. Raises UsageError if its user might never see the new secret."""
+        try:
+            listener = apply_changes(home)
+        except UnavailableError:  # it relays no visit then, and `change_device` reports it after storing the change
+            return False
+        is_visiting = listener is not None and device.id in listener["visits"]
+        if is_visiting and self.keeps_visit is None and (self.new_password or self.totp):
+            raise UsageError(
+                f"nothing was changed, because “{device.name}” is visiting: keep that visit if you are working in it "
+                "(--visit keep), or end it if it may be a stranger's (--visit end)"
+            )
+        return is_visiting
 
     def _desktop(self, desktop: DeviceDesktop) -> DeviceDesktop:
         application, storage = _or_else(self.application, desktop.application), self.storage_bytes
@@ -87,6 +111,10 @@ class ChangedDevice(AddedDevice):
 
     needs_restart: bool = False
     """Whether its desktop is still running with the former settings."""
+    loses_desktop: bool = False
+    """Whether its next visit replaces that desktop."""
+    visit: Literal["ended", "continues"] | None = None
+    """What has become of its running visit, if it had one."""
     problem: str = ""
     """Why the change may not have reached a running visit. It is not raised, because a new password would be lost."""
 
@@ -94,33 +122,60 @@ class ChangedDevice(AddedDevice):
 def change_device(home: Home, name: str, change: DeviceChange) -> ChangedDevice:
     """Change a device, and end its visit if that has more than the device may now have. Raises CommandError."""
     home.check()
-    password = totp_secret = ""
+    recorder = home.path.stat().st_uid
     with editing(home) as editor:
         before = editor.record.find(name)
-        request = change.checked(before, home.path.stat().st_uid)
-        device = replace(
-            before,
-            rights=tuple(sorted(right.value for right in request.rights)),
-            desktop=request.desktop,
-            is_owner=request.is_owner,
-            needs_admission=request.needs_admission,
-            idle_s=request.idle_s,
-        )
+    # The listener takes the lock too, so it is asked without it.
+    request = change.checked(before, recorder)
+    was_visiting = change.check_visit(home, before)
+    new = new_credential(request) if change.has_factor else None
+    if new and was_visiting and change.keeps_visit:
+        ask(home.access_local, KEEP_VISIT, KeepVisitArguments(device=before.id, credential=new.credential))
+    with editing(home) as editor:
+        if (current := editor.record.find(name)) != before:
+            before, request = current, change.checked(current, recorder)
+        device = _with_terms(before, request)
         if change.lasts is not None:
             device = replace(device, expires=expiry_after(wall_ms(), request.lasts), has_expired=False)
-        if change.has_factor:
-            factor, credential, password, totp_secret = new_credential(request)
-            device = replace(device, factor=factor, credential=credential, last_step=0)
+        if new:
+            device = replace(device, factor=new.factor, credential=new.credential, last_step=0)
         if change.application and device.desktop.is_sandboxed:
             prepare_transfers(home, device.id)
         editor.put(device)
+    password, totp_secret = (new.password, new.totp_secret) if new else ("", "")
     changed = ChangedDevice(device, editor.record.link(device), password, totp_secret)
     try:
         listener = apply_changes(home)
     except UnavailableError as error:
         return replace(changed, problem=f"the change is stored, but may not have reached a running visit: {error}")
-    is_running = listener is not None and device.id in listener["desktops"]
-    return replace(changed, needs_restart=is_running and device.desktop != before.desktop)
+    if listener is None:
+        return changed
+    if was_visiting:
+        changed = replace(changed, visit="continues" if device.id in listener["visits"] else "ended")
+    if device.id not in listener["desktops"] or device.id in listener.get("failing", ()):
+        return changed
+    has_new_command = bool(device.desktop.application) or device.desktop.session != before.desktop.session
+    loses_desktop = has_new_command and not keeps_former_desktop(device)
+    return replace(changed, needs_restart=device.desktop != before.desktop, loses_desktop=loses_desktop)
+
+
+def parse_idle_limit(text: str) -> float:
+    """Parse an idle limit into seconds. A bare number is refused, because most people would mean minutes."""
+    seconds = value_parsers.duration(text)
+    if value_parsers.line(text).replace(".", "").isdigit():
+        raise value_parsers.InvalidValueError(f"{text!r} is ambiguous: add a unit, as in 15m or 8h")
+    return seconds
+
+
+def _with_terms(device: AccessDevice, request: DeviceRequest) -> AccessDevice:
+    return replace(
+        device,
+        rights=tuple(sorted(right.value for right in request.rights)),
+        desktop=request.desktop,
+        is_owner=request.is_owner,
+        needs_admission=request.needs_admission,
+        idle_s=request.idle_s,
+    )
 
 
 def _or_else(new: _Value | None, kept: _Value) -> _Value:

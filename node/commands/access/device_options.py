@@ -9,7 +9,7 @@ from consensus.ids import NodeId
 from node import value_parsers
 from node.access.actions import DeviceRequest
 from node.access.devices import DesktopChoice, DeviceDesktop
-from node.access.managing.changes import DeviceChange
+from node.access.managing.changes import DeviceChange, parse_idle_limit
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.commands.desktop.policy import load_policy
 from node.commands.options import CommandParser, SingleValue
@@ -94,6 +94,7 @@ def read_device_change(args: argparse.Namespace) -> DeviceChange:
         new_password=args.new_password,
         totp=args.totp,
         node=_node(args),
+        keeps_visit=args.visit == "keep" if args.visit else None,
         lasts=args.lasts,
         idle=args.idle,
         is_owner=args.owner if args.owner or args.guest else None,
@@ -122,6 +123,10 @@ def _node(args: argparse.Namespace) -> NodeId | None:
 
 def _time_limit(text: str) -> float:
     return inf if text == "never" else value_parsers.duration(text)
+
+
+def _idle_limit(text: str) -> float:
+    return inf if text == "never" else parse_idle_limit(text)
 
 
 def _storage_limit(text: str) -> int | str:
@@ -157,6 +162,11 @@ def add_changeable_options(parser: CommandParser, *, is_new: bool) -> None:
     )
     if not is_new:
         factor.add_argument("--new-password", action="store_true", help="generate a new password")
+        parser.add_argument(
+            "--visit",
+            choices=("keep", "end"),
+            help="with a new second factor: keep a running visit if you are working in it, or end it",
+        )
     parser.add_argument(
         "--level",
         choices=[level.value for level in Level],
@@ -179,7 +189,7 @@ def add_changeable_options(parser: CommandParser, *, is_new: bool) -> None:
     parser.add_argument(
         "--idle",
         metavar="TIME",
-        type=_time_limit,
+        type=_idle_limit,
         help="end a visit after this time without input, such as 15m, or `never`",
     )
     parser.add_argument(

@@ -55,7 +55,8 @@ def describe_state(overview: AccessOverview) -> str:
     if not overview["published"]:
         return f"The address is not reachable yet ({overview['problem']}); `lucid-node access` shows when it is."
     problem = f" Devices may be unable to connect: {overview['problem']}." if overview["problem"] else ""
-    return f"Unattended access is on{'' if overview['at_boot'] else ', but does not start after a reboot'}.{problem}"
+    at_boot = "" if overview["at_boot"] else ", but does not start after a reboot"
+    return f"Unattended access is on{at_boot}. The address is {overview['reachability']}.{problem}"
 
 
 def describe_suspended(overview: AccessOverview) -> list[str]:
@@ -95,11 +96,15 @@ def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> i
 
 def _describe_device(row: AccessDeviceRow) -> list[str]:
     used = f"last used {format_time(row['last_used'])}" if row["last_used"] else "never used"
-    state = used if row["session"] is None else f"visiting now, session {row['session'][:12] or 'starting'}"
+    visit = "waiting for admission" if row["waiting"] else "visiting now"
+    state = used if row["session"] is None else f"{visit}, session {row['session'][:12] or 'starting'}"
     runs = f"as {row['account']}" if row["account"] else "in a sandbox" if row["sandbox"] else "as you"
-    virtual = f"virtual, {runs}{', running' * row['desktop_running']}"
+    activity = ", FAILS TO START" if row["desktop_failing"] else ", running" * row["desktop_running"]
+    virtual = f"virtual, {runs}{activity}"
+    revoke = f"`lucid-node access revoke {shell_word(row['name'])}`, once the disk can be written"
     desktop = {"virtual": virtual, "login": "logged-in", "either": f"logged-in, else {virtual}"}[row["desktop"]]
     optional = {
+        "remove with": revoke * (row["state"] is DeviceState.REVOKED),
         "belongs to": "the owner, and may make a rescue visit" * row["owner"],
         "starts": row["session_command"],
         "application": row["application"],
@@ -170,15 +175,30 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"Changed “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.",
         "Its link and its files stay. Whatever it has gained applies from its next visit.",
     )
+    if args.idle is not None:
+        console.say(f"Idle limit: {span(1000 * device.idle_s) if device.idle_s else 'none'}.")
+    if changed.visit:
+        console.say("This has ended its running visit." if changed.visit == "ended" else "Its running visit continues.")
     secrets = print_secrets(console, changed)
-    if changed.needs_restart:
+    if changed.loses_desktop:
         console.say(
-            f"Its desktop still runs as before: `lucid-node access restart {shell_word(device.name)}` ends it.",
-            "A new command also ends it at the next visit, so save any open work first.",
+            "Its next visit closes the programs of a desktop that was started with another command.",
+            "If they have unsaved work, change the command back until that is saved.",
         )
+    elif changed.needs_restart:
+        console.say(f"Its desktop runs as before, until `lucid-node access restart {shell_word(device.name)}`.")
     console.warn(*filter(None, [separation_warning(device), changed.problem]))
     _warn_if_refused(console, home, [device])
-    console.result({"name": device.name, "rights": device.rights, "expires": device.expires, **secrets})
+    console.result(
+        {
+            "name": device.name,
+            "rights": device.rights,
+            "expires": device.expires,
+            "idle_s": device.idle_s,
+            "visit": changed.visit,
+            **secrets,
+        }
+    )
     return UNAVAILABLE if changed.problem else DONE
 
 
@@ -186,7 +206,7 @@ def run_restart(args: argparse.Namespace, home: Home, console: Console) -> int:
     """End a device's virtual desktop."""
     name = _record(home).find(args.name).name
     was_running = restart_desktop(home, name)
-    ended = f"The desktop of “{name}” has ended. Its next visit starts a new one, with the same files."
+    ended = f"The desktop of “{name}” and any visit have ended. Its next visit starts anew, with the same files."
     console.say(ended if was_running else f"No virtual desktop of “{name}” is running.")
     console.result({"name": name, "was_running": was_running})
     return DONE
@@ -302,7 +322,8 @@ def define_change(parser: CommandParser) -> None:
     parser.describe(
         logged(run_change),
         "Only what you name changes. A running visit ends if the device loses a permission or gets a new second "
-        "factor. The value `none` removes --start, --app or --layout.",
+        "factor. During a visit, --new-password and --totp need --visit, so that you cannot lock yourself out. "
+        "The value `none` removes --start, --app or --layout.",
         examples=[
             "lucid-node access change laptop --allow paste --lasts 30d",
             "lucid-node access change laptop --new-password",

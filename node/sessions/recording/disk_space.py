@@ -25,14 +25,18 @@ FIXES: Final = {
 }
 
 
+class NoRecordingSpaceError(UnavailableError):
+    """A recording cannot start, because the disk or the quota is full."""
+
+
 def check_space(chunks: ChunkFiles, total: int | None = None) -> str | None:
     """Return a warning if space is low for a recording of `total` bytes (None if unknown).
 
-    Raises UnavailableError if no space is left.
+    Raises NoRecordingSpaceError if no space is left.
     """
     room, why = chunks.available_space()
     if room <= 0:
-        raise UnavailableError(f"nothing can be recorded, the {why} is full: {FIXES[why]}")
+        raise NoRecordingSpaceError(f"nothing can be recorded, the {why} is full: {FIXES[why]}")
     if total is not None:
         small = f"The input is {size(total)}, but the {why} has only {size(room)} free: {FIXES[why]}."
         return small if total > room else None

@@ -59,6 +59,7 @@ from pipeline.sources.capture import (
 from pipeline.sources.encoding.encoders import BASELINE
 from pipeline.sources.x11.covered_windows import RedactionRules
 from pipeline.sources.x11.display import NoDisplayError
+from pipeline.stores import FULL
 from pipeline.stream import Fragment, Piece, Stream
 
 if TYPE_CHECKING:
@@ -161,6 +162,8 @@ class Recorder:
         """The policy violation that ended the session, if any."""
         self.failure = ""
         """The public reason of the failure that ended the session, if any."""
+        self.is_out_of_space = False
+        """Whether that failure is a full disk or quota."""
         self.participants = list[Participant]()
         """The participants for the manifest; more may be added until the session ends."""
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
@@ -317,6 +320,7 @@ class Recorder:
         """End the session because of a failure, so that guests are not told that the owner has ended it."""
         if not self.stop.is_set():
             self.failure = public_reason(error)
+            self.is_out_of_space = getattr(error, "errno", None) in FULL
             self.stop.set()
 
     def breach(self, what: str) -> None:

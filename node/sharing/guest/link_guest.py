@@ -179,7 +179,7 @@ class LinkVisit(Visit):
             silence=connector.silence,
         )
         self._connector = connector
-        self.code = "" if connector.link.path else desktop.code  # nobody is at an unattended machine to compare it
+        self.code = desktop.code
 
     def open_stream(self) -> AbstractAsyncContextManager[trio.abc.Stream]:
         """Open a stream through the link."""

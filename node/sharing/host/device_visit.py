@@ -31,3 +31,5 @@ class DeviceVisit:
     is_rescue: bool = False
     account: str = ""
     """The other user who runs the desktop's programs, if any."""
+    no_space_ending: str = "the machine has no space left for recordings"
+    """What the device is told if the recording runs out of space."""

@@ -250,8 +250,10 @@ class SharingHost:
         """End the sessions that this one replaces, and show its indicator on the owner's own display."""
         context = self._context
         request, observer = context.request, context.observer
-        for older in take_over_display(context.home, self._folder, context.display.name, alone=request.alone):
-            observer.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
+        if context.device and request.admit == "ask":
+            nursery.start_soon(self._take_over_when_admitted)
+        else:
+            self._take_over()
         if context.device and context.device.is_virtual:
             return
         if name := request.display or display():
@@ -275,13 +277,25 @@ class SharingHost:
         elif request.indicator:
             observer.say(NO_DISPLAY)
 
+    async def _take_over_when_admitted(self) -> None:
+        while not self._desktop.guests:
+            await self._desktop.wait_changed()
+        self._take_over()
+
+    def _take_over(self) -> None:
+        context = self._context
+        for older in take_over_display(context.home, self._folder, context.display.name, alone=context.request.alone):
+            context.observer.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
+
     async def _close_when_stopped(self) -> None:
         recorder = self._recorder
         with recorder.hold_trail():  # for the guests' last receipts, and the bytes of interrupted transfers
             await recorder.stop.wait()
             portal = recorder.portal
             interruption = portal.interruption if portal and portal.ended.is_set() else ""
-            reason = recorder.breached or interruption or takeover_reason(self._folder) or recorder.failure
+            device = self._context.device
+            failure = device.no_space_ending if device and recorder.is_out_of_space else recorder.failure
+            reason = recorder.breached or interruption or takeover_reason(self._folder) or failure
             await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
             await self._entrance.streams.drain()
 

@@ -30,10 +30,12 @@ async def keep_running(
     run: RunSession,
     report: Callable[[str], Awaitable[None]],
     repair: Callable[[], Awaitable[RunSession | None]] | None = None,
+    on_failing: Callable[[bool], None] = lambda _is_failing: None,
 ) -> None:
     """Run a session until cancelled. The guest sees each failure, and the first of a series goes to `report`.
 
-    After a failure the guest may choose the session that `repair` returns, if any.
+    After a failure the guest may choose the session that `repair` returns, if any. `on_failing` learns when the wait
+    for the next attempt begins and ends.
     """
     delays = RetryDelays(*RETRY_S)
     is_reported = False
@@ -41,6 +43,7 @@ async def keep_running(
     while True:
         started = trio.current_time()
         status, output = await run_once(chosen)
+        on_failing(True)
         is_new = not is_reported or trio.current_time() - started >= STABLE_S
         ending = f"was ended by signal {-status}" if status < 0 else f"has ended with status {status}"
         if is_new:
@@ -52,6 +55,7 @@ async def keep_running(
             notice.append("Right-click to get the default desktop with a terminal.")
         button = await _wait(display, notice, delays.next(restart=is_new))
         chosen = (await repair() if repair and button == RIGHT_BUTTON else None) or run
+        on_failing(False)
 
 
 async def _wait(display: str, notice: list[str], delay: float) -> int | None:

@@ -9,7 +9,7 @@ from consensus.ids import NodeId
 from node import value_parsers
 from node.access.actions import DeviceRequest
 from node.access.devices import AccessDevice, DesktopChoice, DeviceDesktop
-from node.access.managing.changes import DeviceChange
+from node.access.managing.changes import DeviceChange, parse_idle_limit
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.exits import UsageError
 from node.home.data_directory import Home
@@ -57,7 +57,7 @@ def read_new_device(home: Home, sent: Mapping[str, str], policy: Policy | None) 
         lasts=_optional(sent, "lasts", value_parsers.duration),
         is_owner=user is DeviceUser.OWNER,
         needs_admission=bool(sent["ask"]),
-        idle=_optional(sent, "idle", value_parsers.duration),
+        idle=_optional(sent, "idle", parse_idle_limit),
     )
     wanted.check(home.path.stat().st_uid)
     return wanted
@@ -76,8 +76,9 @@ def read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> De
         deny=frozenset(Right) - _ticked_rights(sent),
         new_password=sent["factor"] == "password",
         totp=sent["factor"] == "totp",
+        keeps_visit=sent["visit"] == "keep" if sent["visit"] else None,
         lasts=inf if sent["no_expiry"] else lasts,
-        idle=_optional(sent, "idle", value_parsers.duration) or inf,
+        idle=_optional(sent, "idle", parse_idle_limit) or inf,
         is_owner=_user(sent) is DeviceUser.OWNER,
         needs_admission=bool(sent["ask"]),
         session=sent["start"].strip(),
@@ -86,6 +87,9 @@ def read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> De
         storage_bytes="default" if storage is None else storage,
     )
     change.checked(device, home.path.stat().st_uid)
+    if change.has_factor:
+        with about_field("visit"):
+            change.check_visit(home, device)
     return change
 
 

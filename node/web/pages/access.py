@@ -76,7 +76,7 @@ async def add_device(request: Request, ask: DaemonClientDep, who: Authenticated,
 async def change(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Change a device, and show its second factor if that is new."""
     wanted = await ask.run_in_thread(read_change, sent, (await _record(ask)).find(sent["name"]))
-    terms = ("user", "factor", "lasts", "no_expiry", "ask", "idle", "storage")
+    terms = ("user", "factor", "visit", "lasts", "no_expiry", "ask", "idle", "storage")
     add_log_details(
         request, rights=" ".join(sorted(wanted.allow)), **{name: sent[name] for name in terms if sent[name]}
     )

@@ -65,7 +65,7 @@ async def main(disk, torrc):
                 fill(large)
                 await guest.socket.send(Kind.CHAT, b"x" * 2000)
                 with trio.move_on_after(0.2):
-                    assert b"space" in await guest.until(Kind.NO)
+                    assert b"no space left for recordings: tell its owner" in await guest.until(Kind.NO)
         with pytest.raises(CheckFailedError, match="space"):
             async with machine.connected(link):
                 pass

@@ -77,6 +77,17 @@ async def test_desktop_ends_by_itself_when_its_device_expires(desk):
     assert not desk.has_job()
 
 
+async def test_new_command_replaces_only_a_guest_s_desktop_or_a_failing_one(desk):
+    opened = await desk.visit()
+    changed = replace(desk.device, desktop=replace(desk.device.desktop, session="false"))
+    async with desk.listener() as desktops:
+        assert (await desktops.open(replace(changed, is_owner=True)), desktops.failing) == (opened, [])
+        failed = await desktops.open(changed)
+        assert not desk.has_job()
+        await awaited("failed start", lambda: desktops.failing)
+        assert await desktops.open(replace(desk.device, is_owner=True)) != failed
+
+
 async def test_restart_needs_no_listener(desk):
     await desk.visit()
     assert [restart_desktop(desk.home, "laptop") for _ in range(2)] == [True, False]

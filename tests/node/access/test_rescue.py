@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from node.access.visiting import reserve as reserving
+from node.access.visiting.endings import failure_ending, unrecordable_refusal
 from node.access.visiting.reserve import OWNER_ONLY, RESCUE_BYTES, SPARE_BYTES, TOR_BYTES, RescueReserve
 from node.access.visiting.valid_settings import SettingsKeeper, settings_warning
 from node.alerts import load_alerts
@@ -66,6 +67,14 @@ def test_reserve_serves_only_an_owner_and_grows_again(home, monkeypatch):
     assert disk.reserved_with(0, is_wanted=False) == 0
 
 
+def test_only_an_owner_learns_of_the_rescue_and_of_paths(home):
+    full, broken = OSError(28, "No space left on device", "/srv/lucid/a"), UnavailableError("/srv/lucid/a is damaged")
+    for is_owner in (True, False):
+        device = add(home, str(is_owner), totp=True, is_owner=is_owner).device
+        assert ("sign in again for a rescue visit" in failure_ending(device, full)) is is_owner
+        assert {"/srv" in unrecordable_refusal(device, error) for error in (full, broken)} == {is_owner}
+
+
 @pytest.mark.parametrize("mistake", [b"[record]\nfsp = 7\n", b"[record", b"\xff\xfe\x00"])
 def test_last_valid_settings_stand_in_but_delete_nothing(home, mistake):
     keeper, lenient = SettingsKeeper(home), home.with_last_valid_settings()
@@ -94,7 +103,7 @@ async def test_only_an_owner_exceeds_the_quota(home):
     chunk.touch()
     os.truncate(chunk, 10**9)
     async with running(home) as machine:
-        with pytest.raises(CheckFailedError, match="the quota is full"):
+        with pytest.raises(CheckFailedError, match="no space left for recordings: tell its owner"):
             async with machine.connected(await machine.sign_in(add(home, "guest"))):
                 pass
         async with machine.connected(await machine.sign_in(add(home, is_owner=True))) as guest:

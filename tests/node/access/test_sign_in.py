@@ -143,10 +143,19 @@ async def test_full_disk_keeps_everyone_out_and_does_not_prevent_a_revocation(do
 
     with monkeypatch.context() as patch:
         patch.setattr(devices.durable, "replace", fail)
-        assert "cannot be recorded, so nobody may come in" in await door.tries(added)
+        queued = []
+        patch.setattr("node.access.reports.queue_alert", lambda _home, alert: queued.append(alert))
+        assert (await door.tries(added)).endswith(
+            "come in: the machine has no space left for recordings: tell its owner"
+        )
+        assert str(door.home.access) in queued[-1].says
         with pytest.raises(CheckFailedError, match="is locked out"):
             revoke_device(door.home, "laptop")
-    assert "is suspended" in await door.tries(added)
+    with pytest.raises(CheckFailedError, match="is revoked"):
+        actions.confirm_device(door.home, "laptop")
+    assert await door.tries(added) == devices.REVOKED
+    revoke_device(door.home, "laptop")
+    assert not [*door.home.access_confirmed.iterdir()]
 
 
 async def live(door, seed, monkeypatch, steps=120):

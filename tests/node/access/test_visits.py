@@ -100,6 +100,7 @@ async def test_desktop_outlives_a_visit_and_ends_with_its_device(home):
             revoke_device(home, "LAPTOP")
             machine.listener.apply()
             assert json.loads(await second.until(Kind.NO)) == "the machine's owner has revoked this device"
+        assert (await browser.get(f"http://{machine.address}{link.path}/")).status_code == 410
         await machine.sealed()
         machine.listener.apply()
         await awaited("end of the desktop's programs", lambda: not processes_with(marker))
@@ -163,7 +164,7 @@ async def test_sandbox_shows_nothing_of_the_owner(home, tmp_path, monkeypatch):
 
 
 async def test_nobody_gets_in_if_the_visit_cannot_be_recorded(home):
-    added = add(home)
+    added = add(home, is_owner=True)
     home.chunks.write_text("a file where the directory should be")
     async with running(home) as machine:
         with pytest.raises(CheckFailedError, match=r"the visit cannot be recorded, so nobody may come in: .*chunks"):

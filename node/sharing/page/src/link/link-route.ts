@@ -177,8 +177,7 @@ export class LinkRoute implements Route {
       isSignedByOwner(of, "link-owner", join(address, of.session, identity.key, nonce), unhex(challenge.signature))
     if (!isOwner)
       throw new Error(`this desktop does not have the key that the link names: check it for a typo, or ${NEW_LINK}`)
-    const code = identity.verificationCode(of, nonce)
-    if (!link.device) update({ code }) // nobody is at an unattended machine to compare it
+    update({ code: identity.verificationCode(of, nonce) })
     const signature = identity.sign("link-guest", of.network, join(address, of.session, question))
     sendJson(Kind.link, { challenge: challenge.challenge, signature: hex(signature), reveal: hex(identity.reveal) })
     send(Kind.hello, link.secret)

@@ -12,6 +12,7 @@ import { TERMS } from "./link-route.ts"
 
 /** How long tor tries to reach an onion service. */
 const SIGN_IN_MS = 120_000
+const GONE = 410
 const UNREACHABLE = "the machine does not answer: try again, or choose “New Tor circuit for this site”"
 
 type Ticket = Partial<Record<"visit" | "secret" | "owner" | "name" | "error", string>>
@@ -35,6 +36,15 @@ function linkOf(host: string, ticket: Ticket): Link {
   return { host, secret: unhex(secret), ownerPrefix: unhex(owner), device: { path, name } }
 }
 
+/** Withdraw the offer to sign in again if a visit has ended with the revocation of its device. */
+function watchForRevocation(link: Link): Link {
+  on("ended", async () => {
+    const response = await fetch(`http://${link.host}${link.device?.path}/`, { cache: "no-store" }).catch(() => null)
+    if (response?.status === GONE) setVisible("here", false)
+  })
+  return link
+}
+
 /**
  * Ask for the second factor until the machine accepts it, unless this tab was reloaded during a visit.
  * A ticket is worthless once the machine has ended its visit, and the guest is then told why.
@@ -43,7 +53,7 @@ export function signIn(link: DeviceLink): Promise<Link> {
   const key = `${link.host}/${hex(link.deviceSecret)}/ticket`
   on("ended", () => remember(key, ""))
   const kept = recall(key)
-  if (kept) return Promise.resolve(linkOf(link.host, JSON.parse(kept)))
+  if (kept) return Promise.resolve(watchForRevocation(linkOf(link.host, JSON.parse(kept))))
   const field = element("factor", HTMLInputElement)
   showCard("Sign in", TERMS.replace("If you agree", "If you sign in"))
   setVisible("sign-in", true)
@@ -58,7 +68,7 @@ export function signIn(link: DeviceLink): Promise<Link> {
         remember(key, JSON.stringify(ticket))
         field.value = ""
         setVisible("sign-in", false)
-        resolve(visit)
+        resolve(watchForRevocation(visit))
       } catch (error) {
         const message = messageOf(error)
         setText("sign-in-problem", `${message.charAt(0).toUpperCase()}${message.slice(1)}.`)

@@ -7,6 +7,7 @@ import { on, visit } from "../visit/state.ts"
 import { isOpen } from "./panels.ts"
 
 const CHARACTERS_MAX = 2000
+const PREVIEW_CHARACTERS = 160
 
 interface ChatLine {
   n: number
@@ -52,7 +53,10 @@ function onLine(line: ChatLine): void {
   if (isOwn || isOpen("chat-panel")) return
   setUnread(unread + 1)
   if (!byId("note").hidden) return
-  announcement = `New message in Chat from ${line.from === "owner" ? "the owner" : "another guest"}.`
+  // The machine's own notices, such as a time limit, come as the owner's lines.
+  const characters = [...line.text]
+  const preview = characters.slice(0, PREVIEW_CHARACTERS).join("") + (characters.length > PREVIEW_CHARACTERS ? "…" : "")
+  announcement = line.from === "owner" ? `Chat from the owner: ${preview}` : "New message in Chat from another guest."
   notify(announcement)
 }
 
