@@ -83,7 +83,7 @@ async def file_time(retention, session):
 
 FAULTS = {
     "recordings are left out": ("backup.create.includes_recordings", lambda *_, **__: False, "protection is wrong"),
-    "snapshots keep journals": ("backup.deletions.rewriting._SESSION_FILE", re.compile(b"(?!)"), "remains in journals"),
+    "snapshots keep journals": ("backup.deletions.rewriting.SESSION_FILE", re.compile(b"(?!)"), "remains in journals"),
     "backups are not erased": ("backup.erasure.known_destinations", lambda _: [], "remains in"),
     "the redo log keeps text": ("store.redo.LoggedStore.drop_history", nothing, "text remains in redo"),
     "age is a file's time": ("sessions.deletions.retention.Retention._end_time", file_time, "sessions differ"),
