@@ -203,3 +203,12 @@ def test_voter_that_abandons_a_lost_source_at_once_is_not_expelled():
     club.epochs(3)
     assert club.is_finalising(0, 1)
     assert not club.checkpoint().expelled
+
+
+@pytest.mark.parametrize(("has_signed", "wait"), [(True, RestoreWait(WaitReason.NO_CHAIN)), (False, None)])
+def test_used_keys_wait_for_their_chain_even_without_a_suspension(has_signed, wait):
+    club = founded(1, 1)
+    club.stop(0)
+    club.start(0, {})
+    signatory = Signatory(club.spec, replace(club.own(0), has_signed=has_signed), {}, 0)
+    assert signatory.restore_wait(club.up[0].participant.next()[0]) == wait
