@@ -219,6 +219,7 @@ def add_device_options(parser: CommandParser) -> None:
     """Add the options of a new device."""
     parser.set_defaults(keeps_root=True)
     add_changeable_options(parser, is_new=True)
+    parser.keep_abbreviations("--lasts", "--level", "--start")
     parser.add_argument("--policy", metavar="FILE", help="apply this policy, as it is now, to every visit")
     parser.add_argument(
         "--desktop",
