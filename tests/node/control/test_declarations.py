@@ -40,6 +40,7 @@ GET operate devices
 GET operate deletion_plan sessions
 POST operate label session text
 POST operate note session text
+POST operate remove_note session text at
 POST operate hold session reason
 POST operate release session reason
 POST operate restore session
