@@ -40,7 +40,7 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.receipts import write_receipt
 from node.backup.recordings import RecordingBackup
-from node.backup.restoring.trial import DeclaredTrialError, check_may_back_up
+from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
 from node.backup.reuse.surveys import SurveyCache
 from node.backup.reuse.tables import TableWriter, listing_writer
 from node.console import format_count

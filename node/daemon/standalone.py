@@ -13,7 +13,7 @@ from consensus.ids import NO_NETWORK, NodeId, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts.state import load_health_state
 from node.backup.calls import BACKUPS
-from node.backup.restoring.record_import import RecordImportApi
+from node.backup.restores.record_import import RecordImportApi
 from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.backup.destinations.vaults import vault_names
-from node.backup.restoring.overview import is_denied, ownership_command
+from node.backup.restores.overview import is_denied, ownership_command
 from node.exits import CommandError
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore

@@ -13,7 +13,7 @@ from node.backup.last_run import update_backup_status
 from node.backup.local_lock import BackupRunningError
 from node.backup.options import BackupOptions, options_from_config
 from node.backup.paths import BackupSource, FileChecks
-from node.backup.restoring.trial import DeclaredTrialError
+from node.backup.restores.trial import DeclaredTrialError
 from node.exits import CommandError, UnavailableError, reason
 from node.home.data_directory import Home
 from node.home.settings import Config

@@ -39,8 +39,8 @@ from node.backup.last_run import load_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
-from node.backup.restoring.overview import check_readable, describe_backups, format_backup
-from node.backup.restoring.trial import check_may_add
+from node.backup.restores.overview import check_readable, describe_backups, format_backup
+from node.backup.restores.trial import check_may_add
 from node.commands import date_options
 from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
@@ -435,7 +435,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
 @_with_destination
 def add_missing_sessions(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Add a backup's sessions to this data directory. Exit with 1 if something could not be added."""
-    from node.backup.restoring.add_sessions import add_sessions
+    from node.backup.restores.add_sessions import add_sessions
 
     home.check()
     check_readable(store)

@@ -1,6 +1,6 @@
 """The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
 
-from node.backup.restoring.record_import import RecordImportApi
+from node.backup.restores.record_import import RecordImportApi
 from node.daemon.context import DaemonContext
 from node.daemon.features.local_features import register_local_calls
 from node.daemon.features.store_jobs import StoreJobs

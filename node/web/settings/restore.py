@@ -9,8 +9,8 @@ from fastapi.responses import Response
 
 from node.backup.destinations.cache import read_access
 from node.backup.known_destinations import remember_destination
-from node.backup.restoring.add_sessions import AddedSessions, add_sessions
-from node.backup.restoring.trial import replace_original, withheld_deletions
+from node.backup.restores.add_sessions import AddedSessions, add_sessions
+from node.backup.restores.trial import replace_original, withheld_deletions
 from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.trial_restore import is_trial

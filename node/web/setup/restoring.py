@@ -17,7 +17,7 @@ from node.backup.destinations.vaults import OpenedSeries, SeveralBackupsError, o
 from node.backup.known_destinations import remember_destination
 from node.backup.restore import BackupRestoreResult, RestoreRequest, restore_home
 from node.backup.restore_target import check_target, open_with_own_keys
-from node.backup.restoring.overview import BackupOverview, check_readable, describe_backups
+from node.backup.restores.overview import BackupOverview, check_readable, describe_backups
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus.ids import Digest, SessionId
-from node.backup.restoring.trial import replace_original
+from node.backup.restores.trial import replace_original
 from node.backup.scheduler import back_up_job
 from node.cli import main
 from node.console import Console

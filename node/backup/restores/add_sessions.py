@@ -27,8 +27,8 @@ from node.backup.local_lock import erasure_lock
 from node.backup.paths import BackupPaths
 from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restore import ChunkLocator, create_parents
-from node.backup.restoring.record_import import RecordImportApi
-from node.backup.restoring.session_rows import MissingRows
+from node.backup.restores.record_import import RecordImportApi
+from node.backup.restores.session_rows import MissingRows
 from node.console import format_count
 from node.control.declaration import NoFields
 from node.exits import UnavailableError, explain_os_errors
