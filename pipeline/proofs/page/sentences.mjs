@@ -54,7 +54,9 @@ const BY_KIND = {
   },
   clipboard: ({ class: name, selection }) =>
     `${application(name)} ${selection === "PRIMARY" ? say("selected text", "hat Text markiert") : say("changed the clipboard", "hat die Zwischenablage geändert")}`,
-  program: ({ name }) => say(`The program ${name} was started`, `Das Programm ${name} wurde gestartet`),
+  program: programStarted,
+  application: programStarted,
+  application_end: programEnded,
   file: ({ name, path, write }) =>
     say(`${application(name)} opened ${path} for ${write ? "writing" : "reading"}`, `${application(name)} hat ${path} zum ${write ? "Schreiben" : "Lesen"} geöffnet`),
   dropped: ({ n }) =>
@@ -147,6 +149,15 @@ const nameOf = ({ guest, name }) => name ?? guest?.names[0] ?? unnamed(guest?.ke
 function nothingOf({ stream, streams = [stream] }) {
   const names = new Intl.ListFormat(LANGUAGE, { type: say("disjunction", "conjunction") }).format(streams.map((one) => label("streams")[one]))
   return say(`No ${names}`, names.replace("kein", "Kein"))
+}
+
+function programStarted({ name }) {
+  return say(`The program ${name} was started`, `Das Programm ${name} wurde gestartet`)
+}
+
+function programEnded({ name, status }) {
+  if (!status) return say(`The program ${name} ended`, `Das Programm ${name} wurde beendet`)
+  return say(`The program ${name} failed with exit status ${status}`, `Das Programm ${name} schlug mit dem Exit-Status ${status} fehl`)
 }
 
 /** Describes a gap with its times. */
