@@ -36,7 +36,7 @@ _STOP_SIGNALS: Final = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", 
 
 def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] = ()) -> int:
     """Run `work` and return its exit code. After a crash, the traceback goes to the first writable one of `folders`."""
-    with _handle_stop_signals(report):
+    with suppress(KeyboardInterrupt), _handle_stop_signals(report):
         try:
             code = work()
         except SystemExit:
@@ -49,6 +49,7 @@ def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] 
                 with suppress(OSError, CommandError):  # if the message cannot be printed, the exit code must suffice
                     report(failure)
         return _finish_output() or code
+    return UNAVAILABLE  # a signal arrived after the work, so its output may be incomplete
 
 
 def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, int]:

@@ -4,6 +4,7 @@ import ast
 import errno
 import json
 import re
+import signal
 from collections import defaultdict
 from pathlib import Path
 
@@ -107,3 +108,8 @@ def test_commands_print_the_identifier(tmp_path, capsys):
     main([*command, "init", "--passphrase-file", str(phrase)])
     printed = json.loads(capsys.readouterr().out)
     assert (printed["code"], printed["error_id"], printed["error_values"]) == (2, "passphrase_too_short", {"count": 8})
+
+
+def test_a_signal_during_the_last_flush_causes_no_traceback(monkeypatch):
+    monkeypatch.setattr(entrypoint, "_finish_output", lambda: signal.raise_signal(signal.SIGINT))
+    assert entrypoint.run(lambda: 0, print) == 3
