@@ -36,7 +36,7 @@ def test_each_outage_and_its_end_are_printed_once(tmp_path):
 
 
 def test_device_causes_a_probe_only_by_losing_the_last_connection_of_a_running_visit():
-    visit = DeviceSession(None, "", on_drop := Mock())
+    visit = DeviceSession(Mock(needs_admission=False), "", on_drop := Mock())
 
     async def attend():
         with visit.attended(), visit.attended():
