@@ -79,3 +79,16 @@ async def test_small_change_is_all_that_is_compared():
             screen._connection.sync()
             assert screen.changed()
             assert screen.grab(screen.area(), whole=False).damage == [(100, 200, 108, 212)]
+
+
+async def test_cursor_of_a_program_that_has_exited_does_not_stop_the_capture():
+    async with x_server(["Xvfb", "-screen", "0", f"{WIDTH}x{HEIGHT}x24"], "xvfb") as display:
+        with closing(XScreen(display, CaptureTarget(), RedactionRules())) as screen:
+            with closing(open_display(display)) as manager:
+                font, glyph = manager.open_font("cursor"), Xcursorfont.left_ptr
+                cursor = font.create_glyph_cursor(font, glyph, glyph + 1, (0, 0, 0), (65535, 65535, 65535))
+                manager.screen().root.change_attributes(cursor=cursor)
+                manager.sync()
+            area = screen.area()
+            screen.changed()
+            assert screen.grab(area, whole=True).pixels.shape[:2] == (HEIGHT, WIDTH)

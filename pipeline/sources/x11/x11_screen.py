@@ -184,10 +184,18 @@ class XScreen(Viewport):
             return None
         if self._shape is None or self._has_new_pointer_shape:
             self._has_new_pointer_shape = False
-            image = self._connection.xfixes_get_cursor_image(self._root)
-            pixels = np.array(image.cursor_image, "<u4").view(np.uint8).reshape(image.height, image.width, 4)
-            self._shape = PointerShape(pixels, image.xhot, image.yhot)
+            self._shape = self._read_pointer_shape() or self._shape
+        if self._shape is None:
+            return None
         return self._shape, self._pointer[0] - area.x, self._pointer[1] - area.y
+
+    def _read_pointer_shape(self) -> PointerShape | None:
+        try:
+            image = self._connection.xfixes_get_cursor_image(self._root)
+        except error.BadAccess:  # the server withholds a cursor whose program has exited, such as a window manager's
+            return None
+        pixels = np.array(image.cursor_image, "<u4").view(np.uint8).reshape(image.height, image.width, 4)
+        return PointerShape(pixels, image.xhot, image.yhot)
 
 
 def _share_rows(one: Rect, other: Rect) -> bool:
