@@ -26,20 +26,28 @@ WEEK: Final = 7 * 24 * 60
 SEEDS: Final = 3
 SAMPLES: Final = 120
 Options = Mapping[str, int]
+"""The options of a run. Those in DECIMAL_OPTIONS can also be floats."""
+DECIMAL_OPTIONS: Final = frozenset(
+    {
+        *("rate", "down", "away", "sessions", "share", "dead", "lost", "crooked"),
+        *("departures", "disks", "rot", "target_ppm", "replace_d", "shocks"),
+    }
+)
+"""The rates and percentages that accept decimals."""
 
 
 class UnknownScenarioError(LucidError):
     """A scenario or option does not exist or is invalid. The message lists the valid choices."""
 
 
-def count_share(nodes: int, name: str, share: int, per: int = 100) -> int:
+def count_share(nodes: int, name: str, share: float, per: int = 100) -> int:
     """Return the nodes that the option `name` selects. Raise UnknownScenarioError if it rounds down to none."""
     if 0 < nodes * share < per:
         raise UnknownScenarioError(
             f"{share} {'per cent' if per == 100 else f'per {per:,}'} of {nodes} nodes is less than one node: "
             f"increase {name} to {-(-per // nodes)} or more (--option {name}={-(-per // nodes)}), or add nodes"
         )
-    return nodes * share // per
+    return int(nodes * share // per)
 
 
 def _circuits(options: Options) -> LinkModel:
@@ -131,7 +139,7 @@ def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
     if not options["rate"]:
         return ()
     begin = options["join_s"] * 1000 + 3 * MINUTE
-    session = 3_600_000 * 100 // options["rate"]
+    session = int(3_600_000 * 100 // options["rate"])
     return (Churn(begin, begin + options["churn_min"] * MINUTE, session, 10 * MINUTE, tuple(range(SEEDS, nodes))),)
 
 

@@ -15,6 +15,7 @@ A scenario file is TOML and extends a built-in scenario:
     at = "4m"               # or a number of milliseconds
 """
 
+import re
 import tomllib
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -22,7 +23,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.params import MAINNET, RULES_1, RULES_2
-from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
+from netsim.catalogue import DECIMAL_OPTIONS, MINUTE, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
 from netsim.consensus.clubs import count_founders
 from netsim.consensus.scenarios import own_faults
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS
@@ -50,6 +51,7 @@ __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_o
 FILE_BYTES_MAX: Final = 1 << 20
 ADVERSARIES_MAX: Final = 500
 """The maximum number of adversaries per 1,000 nodes."""
+_NUMBER: Final = re.compile(r"\d+|\d{0,9}\.\d{1,6}")
 
 
 def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
@@ -108,6 +110,7 @@ def recipe(
         raise UnknownScenarioError(f"the seed must be a signed 64-bit integer, not {seed}")
     if nodes < 2 and (scenario.name, nodes) != ("club-life", 1):
         raise UnknownScenarioError(f"a network requires at least 2 nodes, not {nodes}")
+    chosen |= {key: value for key, value in fitted_defaults(scenario, nodes).items() if key not in options}
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"the option adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
@@ -132,7 +135,8 @@ def recipe(
             raise InvalidPlanError(
                 f"{scenario.name} does not simulate {EVIDENCE[event]}: use a consensus scenario as the base"
             )
-    built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
+    stored = {key: f"{value:f}".rstrip("0") if isinstance(value, float) else value for key, value in chosen.items()}
+    built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(stored.items())), plan)
     _check_late_faults(built)
     return built
 
@@ -142,7 +146,7 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
     scenario = named(what.scenario)
     plan = Plan((*(own_faults(what) if scenario.kind == "agreement" else ()), *what.plan.faults))
     faults = sorted(expand(plan, what.seed, what.nodes).faults, key=lambda fault: fault.at)
-    options = {key: int(value) for key, value in what.options}
+    options = what.option_values()
     return {
         "scenario": what.scenario,
         "nodes": what.nodes,
@@ -154,10 +158,39 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
     }
 
 
-def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, int]:
+def fitted_defaults(scenario: Scenario, nodes: int) -> dict[str, int]:
+    """Return replacements for the default shares that would select less than one node of a small network.
+
+    A scenario's subject gets one node. Liars are incidental to durability, so a small network has none.
+    """
+    if scenario.kind == "economy":  # its shares are of the work
+        return {}
+    eligible = max(1, nodes - SEEDS) if scenario.name == "bootstrap-gone" else nodes
+    scales = {"adversaries": 1_000, **dict.fromkeys(("share", "dead", "lost", "crooked", "liars"), 100)}
+    return {
+        key: 0 if key == "liars" else -(-scale // eligible)
+        for key, scale in scales.items()
+        if 0 < eligible * scenario.options.get(key, 0) < scale
+    }
+
+
+def parse_option(key: str, text: str) -> float:
+    """Return an option's value, as an int if it is whole. Raise UnknownScenarioError."""
+    if not _NUMBER.fullmatch(text):
+        hint = ": write it like 20 or 1.8, with at most six decimals" if key in DECIMAL_OPTIONS else ""
+        raise UnknownScenarioError(f"the option {key} must be a number, not {text}{hint}")
+    whole, _, decimals = text.partition(".")
+    if not int(decimals or 0):
+        return int(whole or 0)
+    if key not in DECIMAL_OPTIONS:
+        raise UnknownScenarioError(f"the option {key} must be a whole number, not {text}")
+    return float(text)
+
+
+def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, Any]:
     """Return the scenario's options with the user's values. Raise UnknownScenarioError."""
     has_slots = KINDS[scenario.kind].has_slots
-    given = {}
+    given: dict[str, Any] = {}
     for key, text in options.items():
         if key not in scenario.options and not (has_slots and key in parameters.NAMES):
             raise UnknownScenarioError(
@@ -168,9 +201,7 @@ def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str,
                 + (f", and the consensus parameters {', '.join(parameters.PARAMETERS)}" if has_slots else "")
                 + f"; `lucid-netsim explain {scenario.name}` describes them"
             )
-        if not str(text).isdecimal():
-            raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
-        given[key] = int(text)
+        given[key] = parse_option(key, str(text))
     if given.get("adoption_era") or given.get("rules_3_era"):  # only a network under earlier rules can adopt them
         given.setdefault("rules", RULES_1 if given.get("adoption_era") else RULES_2)
     own = {key: value for key, value in given.items() if key not in parameters.NAMES or (key, value) == ("rule", 0)}

@@ -107,7 +107,7 @@ def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return churn that takes nodes offline for `down` per cent of each 1.5 epochs. Rules 1 spare the founder."""
     epoch = epoch_ms(options)
-    down = 3 * epoch // 2 * options["down"] // 100
+    down = int(3 * epoch // 2 * options["down"] // 100)
     if not down:
         return ()
     until = max(epoch, ms - LAG_EPOCHS * epoch)
@@ -169,7 +169,7 @@ class AgreementStage:
 
 def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
     """Return the faults that a consensus scenario adds to those in the recipe's plan."""
-    options = {key: int(value) for key, value in recipe.options}
+    options = recipe.option_values()
     return CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
 
 
@@ -182,7 +182,7 @@ def is_only_faults(scenario: Scenario, options: Options) -> bool:
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     """Build a consensus simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
-    options = {key: int(value) for key, value in recipe.options}
+    options = recipe.option_values()
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
     spec = replace(params_from_options(options), voter_hours=options.get("voter_hours", 0))
@@ -233,7 +233,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         checks += _life_checks(chronicle, life, is_strict=bool(options["strict"]))
         return AgreementStage(world, chronicle, checks)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
-    offline = 10 * options.get("down", 0) if society.spec.rules_2_era is not None else 0
+    offline = round(10 * options.get("down", 0)) if society.spec.rules_2_era is not None else 0
     checks += [
         TimeForward(chronicle.epoch_ms),
         NoConflict(chronicle),

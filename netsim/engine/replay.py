@@ -65,7 +65,12 @@ class Recipe:
     nodes: int
     duration_ms: int
     options: tuple[tuple[str, int | str], ...] = ()
+    """A decimal is held as text, because replay files cannot encode floats."""
     plan: Plan = NO_FAULTS
+
+    def option_values(self) -> dict[str, Any]:
+        """Return the options as numbers: a float for a decimal, and otherwise an int."""
+        return {key: float(value) if "." in str(value) else int(value) for key, value in self.options}
 
 
 class Build(Protocol):

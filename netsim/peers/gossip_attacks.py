@@ -209,7 +209,7 @@ def links_of(options: Options) -> LinkModel:
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
     """Build a gossip attack simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
-    options = {key: int(value) for key, value in recipe.options}
+    options = recipe.option_values()
     attack = ATTACKS[recipe.scenario]
     if not all(isinstance(fault, Slow) for fault in recipe.plan.faults):
         raise UnknownScenarioError(f"{recipe.scenario} accepts no faults other than slow connections")
@@ -232,7 +232,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
     aimed = {"network": honest, "publishers": publishers, "one": publishers[:1]}[attack.aims]
     verify = CachedVerify(real=False)
     pairs = dict(zip(ids, keys, strict=True))
-    speaks = 100_000 * len(publishers) // options["rate"]
+    speaks = int(100_000 * len(publishers) // options["rate"])
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
         del records

@@ -64,7 +64,7 @@ def stage(
     `cpu_ns` is the clock with which each node's CPU time is measured, if any.
     """
     scenario = named(recipe.scenario)
-    options = {key: int(value) for key, value in recipe.options}
+    options = recipe.option_values()
     verify = CachedVerify(real=real_signatures)
     pairs = [keys_of(recipe.seed, number) for number in range(recipe.nodes)]
     hostile, target = _cast(recipe, scenario, options, pairs)

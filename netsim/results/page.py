@@ -21,7 +21,7 @@ from netsim.results.lines import SummaryItem, SummaryTable
 from netsim.results.live import format_duration
 from netsim.results.metrics import Metric
 from netsim.results.run import capitalise
-from netsim.results.verdict import INCONCLUSIVE, describe_evidence, verdict_of
+from netsim.results.verdict import HELD, INCONCLUSIVE, NOT_JUDGED, describe_evidence, verdict_of
 from netsim.scenario_kinds import KINDS
 
 NAME: Final = "report.html"
@@ -127,6 +127,8 @@ def answer(numbers: Mapping[str, Any]) -> str:
     """Return the outcome of a run or batch as a sentence."""
     if numbers["partial"]:
         return "The run was interrupted: these are partial results."
+    if verdict_of(numbers) == NOT_JUDGED:
+        return "Not judged: nothing failed, but the checks do not cover the whole run. See the evidence."
     if numbers["ok"]:
         return "Every invariant held."
     broken = numbers["broken"]
@@ -154,7 +156,7 @@ def _render_summary(summary: Sequence[SummaryItem]) -> list[str]:
 
 
 def _invariants(checks: Sequence[str], numbers: Mapping[str, Any]) -> str:
-    kind = "held" if numbers["ok"] else "open"
+    kind = "held" if verdict_of(numbers) == HELD else "open"
     return "<ul>" + "".join(f'<li class="{kind}">{text(check)}</li>' for check in checks) + "</ul>"
 
 

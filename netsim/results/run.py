@@ -37,7 +37,7 @@ def common_fields(run: Run, world: World, begun: int, broken: Broken | None) -> 
         "scenario": run.recipe.scenario,
         "seed": run.recipe.seed,
         "nodes": run.recipe.nodes,
-        "options": dict(run.recipe.options),
+        "options": run.recipe.option_values(),
         "faults": [format_fault(fault) for fault in run.recipe.plan.faults],
         "virtual_s": (world.now - begun) / 1000,
         "partial": run.partial,

@@ -13,7 +13,7 @@ from netsim.results.chart import LETTER, WIDTH, Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.metrics import Metric
 from netsim.results.run import capitalise, table, write_charts
-from netsim.results.verdict import HELD, INTERRUPTED, PHRASES, describe_evidence, worst
+from netsim.results.verdict import HELD, INTERRUPTED, PASSING, PHRASES, describe_evidence, worst
 
 FILE: Final = "sweep.json"
 
@@ -58,7 +58,7 @@ def merge(sweep: OptionSweep, batches: Sequence[Mapping[str, Any]]) -> dict[str,
         "seeds": batches[0]["seeds"],
         "option": sweep.option,
         "partial": is_partial,
-        "ok": verdict == HELD,
+        "ok": verdict in PASSING,
         "verdict": verdict,
         "points": [{"value": value, **batch} for value, batch in zip(sweep.values, batches, strict=False)],
     }

@@ -1,6 +1,7 @@
 """The verdict of a run or batch, from its checks, from what really happened, and from the statistical findings.
 
-A run passes only if no invariant was violated, its subject happened and its samples suffice.
+A run passes only if no invariant was violated, its subject happened and its samples suffice. It is `held` only if
+in addition a limit covers each of its attacks and faults.
 """
 
 from collections import Counter
@@ -13,12 +14,19 @@ HELD: Final = "held"
 VIOLATED: Final = "violated"
 INCONCLUSIVE: Final = "inconclusive"
 INTERRUPTED: Final = "interrupted"
+NOT_JUDGED: Final = "not judged"
+"""Nothing failed, but no limit covers an attack or fault of the run."""
+MEASURED: Final = "measured"
+"""The status of a finding that only informs, and leaves the verdict to the invariants."""
+PASSING: Final = frozenset({HELD, NOT_JUDGED})
+"""The verdicts with exit code 0."""
 TOO_FEW_SAMPLES: Final = "EnoughSamples"
 NO_SUBJECT: Final = "SubjectHappened"
 UNPROVEN: Final = NO_EFFECT | {TOO_FEW_SAMPLES, NO_SUBJECT}
 """The checks whose failure means that a run proves nothing."""
 PHRASES: Final = {
     HELD: "every invariant held",
+    NOT_JUDGED: "NOT JUDGED",
     VIOLATED: "BROKEN",
     INCONCLUSIVE: "INCONCLUSIVE",
     INTERRUPTED: "interrupted: these are partial results",
@@ -26,7 +34,7 @@ PHRASES: Final = {
 
 
 class RateFinding(NamedTuple):
-    """A measured rate with its interval, and whether it meets its limit. Without a limit, the status is HELD."""
+    """A measured rate with its interval, and whether it meets its limit. The status is a verdict or MEASURED."""
 
     status: str
     sentence: str
@@ -34,8 +42,10 @@ class RateFinding(NamedTuple):
 
 def verdict_of(numbers: Mapping[str, Any]) -> str:
     """Return the verdict of a result. Results of earlier releases do not state it."""
-    if numbers["partial"] or numbers["ok"]:
-        return INTERRUPTED if numbers["partial"] else HELD
+    if numbers["partial"]:
+        return INTERRUPTED
+    if numbers["ok"]:
+        return NOT_JUDGED if numbers.get("verdict") == NOT_JUDGED else HELD
     return INCONCLUSIVE if numbers.get("verdict") == INCONCLUSIVE else VIOLATED
 
 
@@ -53,6 +63,7 @@ def conclude(numbers: Mapping[str, Any], events: Mapping[str, int], findings: Se
         failures += [{"check": check, "now": None, "node": -1, "sentence": sentence} for check, sentence in more]
     broken = min(failures, key=lambda failure: failure["check"] in UNPROVEN, default=None)
     statuses = [] if broken is None else [INCONCLUSIVE if broken["check"] in UNPROVEN else VIOLATED]
+    statuses += [finding.status for finding in findings]
     return {**_fields(statuses, findings, is_partial=numbers["partial"]), "broken": broken}
 
 
@@ -68,12 +79,12 @@ def conclude_batch(
 
 def worst(verdicts: Sequence[str]) -> str:
     """Return the verdict that stands for several."""
-    return next((verdict for verdict in (INTERRUPTED, VIOLATED, INCONCLUSIVE) if verdict in verdicts), HELD)
+    return next((verdict for verdict in (INTERRUPTED, VIOLATED, INCONCLUSIVE, NOT_JUDGED) if verdict in verdicts), HELD)
 
 
 def _fields(statuses: Sequence[str], findings: Sequence[RateFinding], *, is_partial: bool) -> dict[str, Any]:
     verdict = INTERRUPTED if is_partial else worst(statuses)
-    return {"ok": verdict == HELD, "verdict": verdict, "findings": [one._asdict() for one in findings]}
+    return {"ok": verdict in PASSING, "verdict": verdict, "findings": [one._asdict() for one in findings]}
 
 
 def sum_affected(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -149,7 +149,7 @@ class EconomyStage:
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
         self.recipe = recipe
         self.cases = cases
-        options = {key: int(value) for key, value in recipe.options}
+        options = recipe.option_values()
         self.spec = params_from_options(options)
         self.rules_2_era = rules_2_era_of(options)
         self.slots = recipe.duration_ms // self.spec.slot_ms
@@ -166,7 +166,7 @@ class EconomyStage:
 
         A simulation that is interrupted by Ctrl-C still produces rows for its completed part.
         """
-        load = int(dict(self.recipe.options)["sessions"]) * self.recipe.nodes // 100
+        load = int(self.recipe.option_values()["sessions"] * self.recipe.nodes // 100)
         for case in self.cases[self.played :]:
             spec = replace(self.spec, leader_rule=case.rule)
             economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, rules_2_era=self.rules_2_era)
@@ -376,7 +376,7 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
 
 def stage(recipe: Recipe) -> EconomyStage:
     """Prepare the simulations of an economy scenario from a run's settings. Raise UnknownScenarioError if invalid."""
-    options = {key: int(value) for key, value in recipe.options}
+    options = recipe.option_values()
     if recipe.plan.faults:
         raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
     if options.get("share", 0) >= 100:

@@ -26,7 +26,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
         "nodes": run.recipe.nodes,
         "slots": stage.slots,
         "counted_slots": stage.slots - stage.begins + 1,
-        "options": dict(run.recipe.options),
+        "options": run.recipe.option_values(),
         "virtual_s": stage.slots * stage.spec.slot_ms / 1000,
         "partial": run.partial,
         "ok": not broken and not run.partial,

@@ -88,9 +88,9 @@ def rig_with_rate(rate: int, up: int) -> Rig:
     return Rig(storage, storage // 10, up)
 
 
-def share_of(others: Sequence[Rig], percent: int) -> int:
+def share_of(others: Sequence[Rig], percent: float) -> int:
     """Return the work per epoch that makes up `percent` per cent of the total when added to `others`."""
-    return sum(one.rate for one in others) * percent // (100 - percent)
+    return int(sum(one.rate for one in others) * percent // (100 - percent))
 
 
 def create_identities(operators: Sequence[Operator], seed: int) -> list[Persona]:
