@@ -4,7 +4,8 @@ Without any argument it runs most unit and component tests, and one system test 
 rest of these tiers and measures the coverage.
 
 Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
-each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
+each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time,
+and resumes an earlier run (tests/long_results.py).
 
 The run fails if a tier fails or runs no test. The last line gives the totals: `N passed, N failed, N skipped`.
 `./lucid bench tests` checks the time budgets.
@@ -232,6 +233,16 @@ def run_alone(tier: Tier, arguments: Sequence[str], directory: Path) -> Outcome:
     return outcome
 
 
+def run_long(arguments: Sequence[str], directory: Path) -> int:
+    """Run the long tests that have yet to pass. Return 0 if all have passed afterwards, and otherwise 1."""
+    job = Job(LONG.name, LONG, LONG.marks, ["-p", "tests.long_results", *arguments])
+    code = job.start(directory).wait()
+    if code:
+        say("!! not every long test has passed")
+    say(str(counts(directory / f"{job.name}.xml")))
+    return 1 if code else 0
+
+
 def verdict(ran: Sequence[tuple[Tier, Outcome]], *, selected: bool) -> list[str]:
     """Return the reasons why the run failed, or an empty list if it passed.
 
@@ -256,7 +267,9 @@ def main(arguments: Sequence[str]) -> int:
     tiers = choices[rest.pop(0) if rest[0] in choices else "all"] if rest else DEFAULT
     try:
         with tempfile.TemporaryDirectory(prefix="lucid-tests-") as name:
-            if rest or LONG in tiers:
+            if LONG in tiers:
+                return run_long(rest, Path(name))
+            if rest:
                 ran = [(tier, run_alone(tier, rest, Path(name))) for tier in tiers]
             else:
                 ran = run_concurrently(tiers, Path(name))
