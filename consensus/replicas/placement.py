@@ -22,13 +22,10 @@ from consensus.ids import Digest, Network, NodeId
 from consensus.signing import digest
 
 REPLICAS: Final = 3
-"""R: the number of encoded replicas per chunk, each stored by a different entity."""
+"""R: the number of encoded replicas per chunk. A network that keeps more copies repeats them (terms.py)."""
 
 MEMBERS_MAX: Final = 7
-"""The most storage nodes of one chunk for which challengers can be selected.
-
-More than REPLICAS exist only from a repair to the end of the era.
-"""
+"""The most storage nodes of one chunk that an offer lists, and for which challengers can be selected."""
 
 
 REVEALED: Final = 2

@@ -39,12 +39,12 @@ class WithdrawChunk(NamedTuple):
 
 
 class RejectReplica(NamedTuple):
-    """Owner's command: replace a holder that served corrupt data or none."""
+    """A member's command: replace a holder that served corrupt data or none."""
 
     chunk: Digest
     holder: NodeId
     is_corrupt: bool = True
-    """Whether wrong bytes arrived. Only then is the holder instructed to delete the replica."""
+    """Whether wrong bytes arrived. Only then does an owner instruct the holder to delete the replica."""
 
 
 class SignedCustody(NamedTuple):

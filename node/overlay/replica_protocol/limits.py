@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
+
 HOUR_MS: Final = 3_600_000
 
 
@@ -29,7 +31,7 @@ class ReplicateLimits:
     challenge_hours: int = 6
     """Epochs between a member's challenges of one storage node, which gives four within the repair time."""
     sync_hours: int = 24
-    """Epochs between holder lists for a chunk without exactly R holders, and between challenges of given-up holders."""
+    """Epochs between holder lists for a chunk with too few or many copies, and between challenges of failed holders."""
     repair_ms: int = 24 * HOUR_MS
     """A holder is replaced after this long without a pass. With 48 h, simulations lose 3.4e-3 chunk-years.
 
@@ -70,7 +72,7 @@ class ReplicateLimits:
     holder_segments: int = 64
     """The most segments that a node requests from one storage node in its turn."""
     download_bytes: int = 512 << 10
-    """An owner's budget per epoch for download audits: one full replica a day."""
+    """A node's budget per epoch for download audits: one full replica a day."""
     asked_bytes: int = 2 << 20
     """Segment bytes requested but not yet received. The last challenge may exceed it by 512 KiB."""
     items_peer_max: int = 4096
@@ -83,6 +85,8 @@ class ReplicateLimits:
     """Pending segment reads."""
     seeds_max: int = 4
     """Epochs whose seeds are kept, since a challenge may come from a peer that is behind."""
+    initial_terms: StorageTerms = ORIGINAL_TERMS
+    """The network's storage terms at the start. The host submits later ones as a command."""
 
     @property
     def seen_ms(self) -> int:

@@ -21,7 +21,6 @@ from consensus.encoding import Value, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT
 from consensus.replicas.deposits import CHALLENGED, Deposit, Segment, challenge, segment_count, verify_segment
-from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, SetTimer, TimerKey
 from node.overlay.replica_protocol import replica_frames as frames
@@ -158,7 +157,7 @@ class ChallengeScheduler:
         if holding.misses or holding.passed < (self.health.losing_since(now, node) or 0):
             return True
         # A surplus replica is released only by a node that has seen the others pass for this very chunk.
-        is_surplus = custody.mine >= 0 and len(custody.ring) > REPLICAS
+        is_surplus = custody.mine >= 0 and len(custody.ring) > self._custodies.copies
         return is_surplus and holding.passed < now - self._limits.repair_ms // 2
 
     def _sample(self, shared: dict[NodeId, list[Deposit]], failing: set[NodeId]) -> None:

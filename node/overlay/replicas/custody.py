@@ -12,6 +12,7 @@ from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas import deposits
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from consensus.signing import digest
 from node.overlay.machine import Persist, Verify
 from node.overlay.replica_protocol.host_messages import Place
@@ -59,7 +60,7 @@ class HolderState:
         self.j = receipt.j
         self.renew(receipt, signed)
         self.live = live
-        """Whether it counts towards the R replicas. If not, it must first pass a challenge."""
+        """Whether it counts as one of the copies. If not, it must first pass a challenge."""
         self.watched = now
         """The start of our uninterrupted monitoring of it."""
         self.passed = now
@@ -191,6 +192,11 @@ class Custody:
         held = {holding.j for holding in self.holders.values() if holding.live}
         return [j for j in range(REPLICAS) if j not in held]
 
+    def replicas_to_place(self, copies: int) -> list[int]:
+        """Return the replicas that the owner places next to reach `copies`: the missing ones, or else the rarest."""
+        held = [holding.j for holding in self.holders.values() if holding.live]
+        return self.missing_replicas() or sorted(range(REPLICAS), key=held.count)[: max(0, copies - len(held))]
+
     def members(self) -> Iterable[NodeId]:
         """Yield the other nodes that own or store the chunk, starting with the owner."""
         if not self.owned:
@@ -242,14 +248,14 @@ class CustodyRow(NamedTuple):
 
 @cache
 def _usual_row() -> re.Pattern[bytes]:
-    """Return the pattern of a record with at most R other holders, all live and answering, and no transfer."""
+    """Return the pattern of a record without a transfer, whose other holders are all live and answering."""
 
     def signed(head: bytes, sizes: range) -> bytes:
         bodies = b"|".join(b"%b.{%d}" % (re.escape(bytes((size % 256,))), size) for size in sizes)
         return rb"%b(%b)\x58\x40(.{64})" % (head, bodies)
 
     deposit, receipt = signed(rb"\x59\x01", range(288, 304)), signed(rb"\x58", range(224, 256))
-    holders = (rb"(?:\x83%b\xf5)?" % receipt) * REPLICAS
+    holders = (rb"(?:\x83%b\xf5)?" % receipt) * COPIES_MAX
     return re.compile(rb"\x87\x01%b([\xf4\xf5])(?:\xf6|\x82%b)(.)%b\x80" % (deposit, receipt, holders), re.DOTALL)
 
 

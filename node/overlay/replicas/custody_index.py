@@ -10,6 +10,7 @@
     holdings   "sweep"              cursors (sweep.py)
 
 They are written in the same commit as the custody. An older release leaves them stale, and `rebuild` corrects them.
+When the network changes its number of copies, the "short" rows follow one by one (`CustodyTable.reindex`).
 """
 
 from collections import Counter
@@ -19,6 +20,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from node.overlay.machine import Persist
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.custody import TABLE, Custody, decode_row, read_row
@@ -76,16 +78,18 @@ class Footprint(NamedTuple):
     copies: int = 0
 
 
-def is_short(custody: Custody) -> bool:
+def is_short(custody: Custody, wanted: int = REPLICAS) -> bool:
     """Return whether this node should look for another holder of the chunk."""
-    return bool(custody.missing_replicas()) if custody.owned else custody.mine >= 0 and len(custody.ring) < REPLICAS
+    if custody.owned:
+        return len(custody.ring) < wanted or bool(custody.missing_replicas())
+    return custody.mine >= 0 and len(custody.ring) < wanted
 
 
-def footprint(custody: Custody) -> Footprint:
+def footprint(custody: Custody, wanted: int = REPLICAS) -> Footprint:
     """Return a chunk record's contribution to the totals, and its index rows."""
     deposit = custody.deposit
     copies = len(custody.ring)
-    short = is_short(custody)
+    short = is_short(custody, wanted)
     rows: list[tuple[RowKey, bytes]] = [(("short", deposit.chunk), encode([copies, deposit.owner]))] if short else []
     totals = Totals(1, int(custody.owned), short=int(short))
     if custody.mine >= 0:
@@ -100,6 +104,12 @@ def footprint(custody: Custody) -> Footprint:
             scarce_copies=int(1 < copies < REPLICAS),
         )
     return Footprint(totals, tuple(rows), copies)
+
+
+def stored_footprint(rows: RowAccess, custody: Custody) -> Footprint:
+    """Return a stored record's contribution as it was indexed, when the network may have wanted other copies."""
+    is_listed = rows.get(HOLDINGS, ("short", custody.deposit.chunk)) is not None
+    return footprint(custody, min(len(custody.ring) + 1, COPIES_MAX) if is_listed else REPLICAS)
 
 
 def read_totals(row: bytes | None) -> Totals | None:
@@ -153,7 +163,7 @@ def rebuild(rows: RowAccess, me: NodeId, network: Network) -> Iterator[list[Pers
     owners = Counter[NodeId]()
     for _, row in walk(rows, TABLE, ("at",)):
         if (custody := load_custody(row, me, network, Millis(0))) is not None:
-            share = footprint(custody)
+            share = stored_footprint(rows, custody)
             totals = totals.replacing(Totals(), share.totals)
             owners[custody.deposit.owner] += share.totals.held_bytes
             yield [write for key, value in share.rows for write in correct(key, value)]
@@ -174,5 +184,5 @@ def _orphans(rows: RowAccess, kind: str, me: NodeId, network: Network) -> Iterat
         held = read_held(key, row)
         stored = rows.get(TABLE, ("at", key[1] if held is None else held.chunk))
         custody = load_custody(stored, me, network, Millis(0))
-        if custody is None or key not in dict(footprint(custody).rows):
+        if custody is None or key not in dict(stored_footprint(rows, custody).rows):
             yield key

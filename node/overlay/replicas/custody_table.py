@@ -22,6 +22,7 @@ from node.overlay.replicas.custody_index import (
     read_fields,
     read_totals,
     rebuild,
+    stored_footprint,
 )
 from node.overlay.replicas.withdrawal import Removals
 from node.overlay.rows import RowAccess, walk
@@ -45,6 +46,8 @@ class CustodyTable(Mapping[Digest, Custody]):
         self._network = network
         self._limits = limits
         self.rows = rows
+        self.copies = limits.initial_terms.copies
+        """The network's number of copies. A chunk with fewer is indexed as short."""
         self.removals = Removals(rows)
         self.watched: dict[Digest, Custody] = {}
         self._cached: dict[Digest, Custody] = {}
@@ -75,7 +78,8 @@ class CustodyTable(Mapping[Digest, Custody]):
                     actions.append(Noted(Unreadable(1)))
                 else:
                     self.watched[custody.deposit.chunk] = custody
-                    self._footprints[custody.deposit.chunk] = footprint(custody)
+                    self._footprints[custody.deposit.chunk] = stored_footprint(self.rows, custody)
+                    actions += self.reindex(custody)
         return actions
 
     # Reading
@@ -88,7 +92,7 @@ class CustodyTable(Mapping[Digest, Custody]):
                 raise KeyError(chunk)
             custody.copying.clear()  # an active transfer would have kept it in memory
             custody.vacant = [node for node, holding in custody.holders.items() if not holding.live]
-            self._cached[chunk], self._footprints[chunk] = custody, footprint(custody)
+            self._cached[chunk], self._footprints[chunk] = custody, stored_footprint(self.rows, custody)
         return custody
 
     def __iter__(self) -> Iterator[Digest]:
@@ -153,7 +157,11 @@ class CustodyTable(Mapping[Digest, Custody]):
 
     def save(self, custody: Custody) -> list[Action]:
         """Save a chunk record as it is now."""
-        return [*self.rows.put(*custody.persist()), *self._index(custody, footprint(custody))]
+        return [*self.rows.put(*custody.persist()), *self.reindex(custody)]
+
+    def reindex(self, custody: Custody) -> list[Action]:
+        """Bring a chunk's index rows into line with its record and the network's number of copies."""
+        return self._index(custody, footprint(custody, self.copies))
 
     def remove(self, custody: Custody) -> list[Action]:
         """Delete a chunk record, in memory and on disk."""

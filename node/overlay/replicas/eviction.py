@@ -1,7 +1,7 @@
 """Handing over replicas when a storage node reduces its capacity or leaves permanently.
 
     KeepAtMost ── each epoch, while over the limit ──→ the replica is offered to the next node in its order
-                                                    └→ R others have been seen to hold the chunk ──→ released
+                                                    └→ enough others are seen to hold the chunk ──→ released
 
 Replicas with the most other holders go first. No state is persisted: after a restart the host sets the limit again, and
 the holders are known from their receipts. A replica that no node accepts is kept, unless the disk is completely full.
@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from consensus.ids import Millis, NodeId
-from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Action
 from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.custody import Custody, ReplicateLimits
@@ -71,19 +70,26 @@ class Evictor:
         is_announced = now - (self._leaving_since or now) >= self._limits.epoch_ms
 
         def may_go(custody: Custody) -> bool:
-            if sum(holder.has_passed_since(fresh) for holder in custody.holders.values()) >= REPLICAS:
+            if sum(holder.has_passed_since(fresh) for holder in custody.holders.values()) >= self._copies_needed(
+                custody
+            ):
                 return True
             return is_announced and has_lasting_copies(self._register, custody, proved_since=proved_since)
 
         actions = self._release_surplus(may_go)
         self._watch_more(now)
         for custody in self._surplus():
-            if _live(custody) >= REPLICAS or (is_leaving and has_lasting_copies(self._register, custody)):
+            if _live(custody) >= self._copies_needed(custody) or (
+                is_leaving and has_lasting_copies(self._register, custody)
+            ):
                 for holding in custody.holders.values():
                     holding.recall |= holding.live and not holding.has_passed_since(proved_since)
             elif not self._custodies.may_be_deleted(custody):
                 actions += self._placing.begin(now, custody.deposit.chunk, custody.mine, None)
         return actions
+
+    def _copies_needed(self, custody: Custody) -> int:
+        return self._register.handover_copies(custody.deposit.owner, self._me)
 
     def _watch_more(self, now: Millis) -> None:
         """Start challenges for enough chunks to cover the excess: only they can show a replica is safe elsewhere."""

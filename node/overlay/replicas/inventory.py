@@ -9,6 +9,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Discard, Place, SignedCustody
 from node.overlay.replica_protocol.index_pages import page_prefix
 from node.overlay.replica_protocol.replica_frames import SignedReceipt
@@ -146,7 +147,11 @@ class Inventory:
         held = [custody for custody in self._custodies.watched.values() if custody.mine >= 0]
         is_leaving = self._me in self._register.policy.leaving
         short = [custody for custody in held if not (is_leaving and has_lasting_copies(self._register, custody))]
-        count = sum(len(custody.ring) <= REPLICAS and not self.is_placing(custody.deposit.chunk) for custody in short)
+        count = sum(
+            len(custody.ring) <= self._register.handover_copies(custody.deposit.owner, self._me)
+            and not self.is_placing(custody.deposit.chunk)
+            for custody in short
+        )
         return self.totals.held if held and count == len(held) else count
 
     def has_successors(self) -> bool:
@@ -156,6 +161,19 @@ class Inventory:
     def count_storage_nodes(self) -> int:
         """Count the other nodes that offer storage and may store our replicas, whether or not they are online."""
         return sum(node != self._me and self._register.permits(self._me, node) for node in self._register.entities)
+
+    @property
+    def terms(self) -> StorageTerms:
+        """The network's current storage terms."""
+        return self._register.terms
+
+    def copies_possible(self) -> int:
+        """Return the copies that our chunks can have: the network's number, or as many as its members allow."""
+        return min(self._register.copies_sought(self._me), self.count_storage_nodes())
+
+    def audits_downloads(self, deposit: Deposit) -> bool:
+        """Return whether this node checks that a chunk can be downloaded from its other holders."""
+        return deposit.owner == self._me or self._register.has_holder_audits
 
     def is_placing(self, chunk: Digest) -> bool:
         """Return whether a holder is being sought for a chunk."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt
-from consensus.replicas.placement import MEMBERS_MAX
+from consensus.replicas.placement import REPLICAS
 from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
 from node.overlay.replica_protocol.host_messages import AdoptReplicas, Repaired, SignedCustody, Uncounted
@@ -139,13 +139,13 @@ class Membership:
             custody.vacant.remove(old)
         if old is not None:
             actions.append(Noted(Repaired(*key, old, node)))
-        if old is not None or len(custody.ring) >= self._register.lasting_copies(custody.deposit.owner):
+        if old is not None or len(custody.ring) >= min(REPLICAS, self._register.lasting_copies(custody.deposit.owner)):
             actions += receipt_rules.introductions(self._limits, custody, self._me, self._placing.slot)
         return actions + self._repairs.repair(now, custody)
 
     def _make_room(self, custody: Custody) -> bool:
         """Return whether another holder can be recorded, removing a failed one if necessary."""
-        if len(custody.holders) < MEMBERS_MAX - 1:
+        if len(custody.holders) < self._register.holders_max - 1:
             return True
         failed = next((node for node, holding in custody.holders.items() if not holding.live), None)
         if failed is not None:

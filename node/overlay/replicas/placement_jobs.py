@@ -6,8 +6,8 @@ The owner is asked first only if another holder is repairing. A job is queued wh
 the maximum number of our replicas.
 
 The owner encodes the missing replica. If the owner is offline, a holder copies its own replica unchanged to the next
-node in that replica's order. That restores three copies on three entities, though not three encodings until the owner
-returns.
+node in that replica's order. That restores the number of copies, though not all three encodings until the owner
+returns. Copies beyond the third repeat an encoding, and are placed after the first three.
 
 Source: docs/internals/protocol.md §4, docs/internals/architecture.md.
 """
@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 from consensus.backoff import doubled
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
-from consensus.replicas.placement import REPLICAS, REVEALED, next_holder, opening_range
+from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED, next_holder, opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import DepositRefused, RepairStarted, Serve, Unplaced, Untimely
@@ -184,7 +184,7 @@ class PlacementJobs:
             key = next(iter(self._waiting))
             old = self._waiting.pop(key)
             custody = self._custodies.get(key[0])
-            if custody is None or (custody.owned and key[1] not in custody.missing_replicas()):
+            if custody is None or (custody.owned and key[1] not in custody.replicas_to_place(self._custodies.copies)):
                 continue
             job = self._jobs[key] = _Job(old)
             if custody.owned or old is None:
@@ -255,7 +255,8 @@ class PlacementJobs:
             # An old deposit is refused without a receipt. We missed the renewals, which a challenge fetches.
             self._custodies.watch(custody, now)
             custody.recall_holders()
-        frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, key[1], tuple(receipts)))
+        listed = tuple(receipts)[-MEMBERS_MAX:]  # ours is the last; any others are introduced after the transfer
+        frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, key[1], listed))
         return self._exchange(now, key, job, frame)
 
     def _is_unheld(self, now: Millis, custody: Custody) -> bool:

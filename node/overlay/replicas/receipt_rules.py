@@ -141,12 +141,12 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
     """Return whether our replica is surplus: enough recently verified nodes rank above us, by distinct replica first
     and then by placement order.
 
-    The first R never release, so members with different views cannot all do so.
+    The first ones never release, so members with different views cannot all do so.
     """
     deposit = custody.deposit
     fresh = now - limits.seen_ms
     held = {node: holding.j for node, holding in custody.holders.items() if holding.has_passed_since(fresh)}
-    if len(held) < REPLICAS:
+    if len(held) < register.terms.copies:
         return False
     held[me] = custody.mine
     orders = [register.ranks(deposit, j) for j in range(REPLICAS)]
@@ -154,7 +154,7 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
     ranked = sorted((orders[j].index(node) if node in orders[j] else last, j, node) for node, j in held.items())
     firsts = {j: node for _, j, node in reversed(ranked)}
     before = sorted((firsts[j] != node, rank, j, node) for rank, j, node in ranked)
-    return me not in [node for _, _, _, node in before[:REPLICAS]]
+    return me not in [node for _, _, _, node in before[: register.terms.copies]]
 
 
 def has_lasting_copies(register: PlacementRegistry, custody: Custody, *, proved_since: int | None = None) -> bool:

@@ -3,12 +3,12 @@
 """
 
 from collections.abc import Callable, Sequence
-from itertools import islice
 from typing import Final
 
 from consensus.ids import Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt
-from consensus.replicas.placement import REPLICAS, Registrant, order, placement_key
+from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, Registrant, order, placement_key
+from consensus.replicas.terms import ORIGINAL_TERMS
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replica_protocol.limits import ReplicateLimits
@@ -33,6 +33,7 @@ class PlacementRegistry:
         self._limits = limits
         self.is_current = is_current
         self.policy = StoragePolicy()
+        self.terms = limits.initial_terms
         self.unreliable: dict[NodeId, None] = {}
         """Nodes that have served a corrupt replica since the start."""
         self._registries: dict[int, Sequence[Registrant]] = {}
@@ -64,9 +65,38 @@ class PlacementRegistry:
         """Return whether a node may store an owner's replicas and is not leaving the network."""
         return holder != owner and holder not in self.policy.leaving and self.permits(owner, holder)
 
-    def lasting_copies(self, owner: NodeId) -> int:
-        """Return how many copies of an owner's chunk the nodes that stay can hold, at most R."""
-        return len([*islice((node for node in self.entities if self.is_lasting(owner, node)), REPLICAS)])
+    def lasting_copies(self, owner: NodeId, without: NodeId | None = None) -> int:
+        """Return how many copies of an owner's chunk the nodes that stay can hold, at most the network's number.
+
+        Up to R every node counts, so that a pool is no reason to settle for fewer.
+        """
+        nodes = 0
+        entities = {self.entity(owner)}
+        for node, entity in self.entities.items():
+            if node != without and self.is_lasting(owner, node):
+                nodes += 1
+                entities.add(entity)
+                if len(entities) > self.terms.copies:
+                    break
+        return max(min(REPLICAS, nodes), len(entities) - 1)
+
+    def copies_sought(self, owner: NodeId) -> int:
+        """Return the copies to place of an owner's chunk: R, and further ones as far as the members allow."""
+        return max(REPLICAS, self.lasting_copies(owner))
+
+    def handover_copies(self, owner: NodeId, holder: NodeId) -> int:
+        """Return the copies that other nodes must have before a holder that needs the space releases its own."""
+        return max(REPLICAS, self.lasting_copies(owner, without=holder))
+
+    @property
+    def holders_max(self) -> int:
+        """The most holders in a chunk's record. Nodes that are off at weekends cause nearly twice the copies."""
+        return MEMBERS_MAX if self.terms.copies == REPLICAS else 3 * self.terms.copies
+
+    @property
+    def has_holder_audits(self) -> bool:
+        """Whether holders download each other's replicas. Releases that know no storage terms would refuse that."""
+        return self.terms != ORIGINAL_TERMS
 
     def ranks(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
         """Return the nodes that may hold replica `j` according to the newest registry, best first."""

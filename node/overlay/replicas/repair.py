@@ -52,7 +52,7 @@ class Repairs:
         self._placing.take_unplaced()
         if not self._custodies.totals.short:
             return []
-        short = [custody for custody in self._custodies.watched.values() if is_short(custody)]
+        short = [custody for custody in self._custodies.watched.values() if is_short(custody, self._custodies.copies)]
         return [action for custody in short for action in self.repair(now, custody)]
 
     def retry(self, now: Millis) -> list[Action]:
@@ -64,14 +64,15 @@ class Repairs:
         """Look for the holders that a chunk is missing, if that is our task in this epoch."""
         chunk = custody.deposit.chunk
         vacant = custody.vacant
-        if not is_short(custody):
+        copies = self._register.copies_sought(custody.deposit.owner)
+        if not is_short(custody, copies):
             return []
         if chunk not in self._custodies.watched and self._placing.loads()[1] >= self._limits.waiting_max:
             return []  # the sweep returns to it
         if custody.owned:
             if not self._is_here(chunk):
                 return []
-            turns = zip(custody.missing_replicas(), [*vacant, *[None] * REPLICAS], strict=False)
+            turns = zip(custody.replicas_to_place(copies), [*vacant, *[None] * REPLICAS], strict=False)
             return [action for j, old in turns for action in self._placing.begin(now, chunk, j, old)]
         epoch = self._placing.slot // self._limits.hour_slots
         seed = self._seeds.get(epoch)
@@ -149,14 +150,16 @@ class Repairs:
     # Holders that serve corrupt data
 
     def reject(self, now: Millis, order: RejectReplica) -> list[Action]:
-        """Replace a holder that served corrupt data for one of our chunks. The last known copy is never rejected."""
+        """Replace a holder that served corrupt data or none. The last known copy is never rejected."""
         chunk, node, is_corrupt = order
         custody = self._custodies.get(chunk)
-        if custody is None or not custody.owned or node not in custody.holders:
+        if custody is None or node not in custody.holders or not (custody.owned or self._register.has_holder_audits):
             return []
         if not self._is_here(chunk) and not any(other != node for other in custody.ring):
             return []
         self._register.unreliable[node] = None
+        if not custody.owned:  # the others would not take a holder's word, and make their own downloads
+            return self._bar(now, custody, node)
         others = [other for other in custody.holders if other != node and self._register.is_current(other)]
         notices = [Send(other, Channel.REPLICAS, frames.encode_revoked(chunk, node)) for other in others]
         deletion = [Send(node, Channel.REPLICAS, frames.encode_released(chunk))] if is_corrupt else []

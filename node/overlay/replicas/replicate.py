@@ -1,11 +1,11 @@
-"""Replication: stores a sealed chunk on three independent storage nodes and keeps it there, even without its owner.
+"""Replication: stores a sealed chunk on several independent storage nodes and keeps it there, even without its owner.
 
     owner ── Place ──→ placement_jobs ──→ offers (on the holder) ── receipt ──→ all members of the chunk
     each epoch: challenges ──→ a holder that fails for 24 h is given up ──→ placement_jobs: the next in its order
 
 A chunk's members are its owner and its holders. They share no state: each stores the others' receipts and trusts only
 its own challenges. Each epoch's seed selects one live holder to repair, and it asks the owner first. Differing views
-can produce a surplus copy. When receipts are renewed at the change of era, any holder that ranks below R others
+can produce a surplus copy. When receipts are renewed at the change of era, any holder that ranks below enough others
 releases its replica.
 
 This module connects the components. Custodies are stored on disk (custody_table), and rotated through memory if there
@@ -22,6 +22,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import pack
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS, Registrant
+from consensus.replicas.terms import StorageTerms
 from node.overlay.machine import (
     Action,
     Channel,
@@ -83,6 +84,7 @@ ORDERS: Final = (
     AdoptReplicas,
     KeepAtMost,
     StoragePolicy,
+    StorageTerms,
     Fetched,
     SegmentsRead,
     Discarded,
@@ -182,9 +184,11 @@ class Replicator:
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> list[Action]:
         """Add an era's storage nodes, used for placement. After `start`, supply the last three, oldest first."""
+        copies = self._register.copies_sought(self._me)
         if self._register.enter(era, registry):
             self._placing.on_candidate(now)
-        actions: list[Action] = []
+        has_grown = bool(self._seeds) and self._register.copies_sought(self._me) > copies
+        actions = self._repairs.repair_watched(now) if has_grown else []
         for custody in list(self._custodies.watched.values()):
             for node in receipt_rules.find_misplaced(self._register, custody, self._me, self._network):
                 actions += self._repairs.strike_off(now, custody, node)
@@ -249,7 +253,7 @@ class Replicator:
         actions += self._renewals.renew(now, self._custodies.watched.values())
         if self._epoch % self._limits.sync_hours == 0:
             for custody in self._custodies.watched.values():
-                if len(custody.ring) != REPLICAS:
+                if len(custody.ring) != self._register.copies_sought(custody.deposit.owner):
                     actions += receipt_rules.introductions(self._limits, custody, self._me, self._slot())
         actions += self._self_check.begin(now, self._epoch, self._seeds[self._epoch])
         return actions + self._watch.begin(now, self._epoch)
@@ -319,6 +323,8 @@ class Replicator:
                 return self._end_step(now, [*self._yielding.on_bound(now, order), Finished(call, None)])
             case StoragePolicy():
                 return self._end_step(now, [*self._on_policy(now, order), Finished(call, None)])
+            case StorageTerms():
+                return self._end_step(now, [*self._on_terms(now, order), Finished(call, None)])
             case Fetched():
                 actions, transfer = self._taking.on_fetched(order)
                 return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
@@ -346,6 +352,18 @@ class Replicator:
             self._placing.on_candidate(now)
             actions += self._exclusions.on_epoch(now)
         return actions
+
+    def _on_terms(self, now: Millis, terms: StorageTerms) -> list[Action]:
+        self._register.terms = terms
+        if terms.copies == self._custodies.copies:
+            return []
+        self._custodies.copies = terms.copies
+        self._sweep.review_all()
+        actions: list[Action] = []
+        for custody in self._custodies.watched.values():
+            custody.placing_until = Millis(now + self._limits.repair_ms)  # or owner and holders would both add copies
+            actions += self._custodies.reindex(custody)
+        return actions + self._repairs.repair_watched(now)
 
     def _slot(self) -> int:
         return self._epoch * self._limits.hour_slots

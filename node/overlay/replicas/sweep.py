@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 from consensus.encoding import Value, encode
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import read_receipt
-from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Action, SetTimer, TimerKey
 from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits
@@ -138,6 +137,7 @@ class Sweep:
     def _review_batch(self, now: Millis, batch: list[Custody]) -> list[Action]:
         actions: list[Action] = []
         for custody in batch:
+            actions += self._custodies.reindex(custody)
             actions += self._apply_presumptions(now, custody) + self._exclusions.enforce(now, custody)
             if self._suspects < self._limits.watched_max // 4 and self._is_suspect(now, custody):
                 self._suspects += self._custodies.watch(custody, now)
@@ -160,7 +160,8 @@ class Sweep:
 
     def _is_suspect(self, now: Millis, custody: Custody) -> bool:
         """Return whether a chunk may have a lost or surplus replica, and so should be challenged out of turn."""
-        if (custody.mine >= 0 and len(custody.ring) > REPLICAS) or self._exclusions.releasable(now, custody):
+        has_surplus = custody.mine >= 0 and len(custody.ring) > self._custodies.copies
+        if has_surplus or self._exclusions.releasable(now, custody):
             return True
         live = [(node, holding) for node, holding in custody.holders.items() if holding.live]
         return any(self._is_lapsed(holding.until) or self._may_be_lost(now, custody, node) for node, holding in live)
@@ -212,6 +213,7 @@ class Sweep:
         self.try_backlog(limits.waiting_max)
         actions: list[Action] = []
         for custody in [*custodies.watched.values()] if len(custodies) > limits.watched_max else ():
+            actions += custodies.reindex(custody)
             if self._renewals.is_surplus(now, custody):
                 actions += self._repairs.release(custody)
             elif self._is_settled(now, custody, is_yielding=is_yielding):
