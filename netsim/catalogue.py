@@ -509,7 +509,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, WEEK, {**_ECONOMY, **options}, _nothing, _no_work, settle_min=0, kind="economy")
+            Scenario(name, shows, 2 * WEEK, {**_ECONOMY, **options}, _nothing, _no_work, settle_min=0, kind="economy")
             for name, shows, options in (
                 (
                     "poot-baseline",
@@ -535,7 +535,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                         "5 to 33 per cent of the nodes, or `share`, attest `times` the real work for each other and "
                         "none for the rest"
                     ),
-                    {"share": 0, "times": 10, "real": 100},
+                    {"share": 0, "times": 10, "real": 100, "colluders": 0, "tactic": 0, "away": 5, "gone_h": 0},
                 ),
                 (
                     "poot-wash",

@@ -10,23 +10,17 @@ from typing import Any, Final, TypeAlias
 from netsim.catalogue import named
 from netsim.peers.desktops import FOUND_LEAST
 from netsim.replicas.census import poisson_bounds
-from netsim.results.significance import LEVEL, at_least, share_interval, trials_needed
-from netsim.results.verdict import HELD, INCONCLUSIVE, VIOLATED, RateFinding
-from netsim.rewards.cases import LUCK
+from netsim.results.significance import LEVEL, at_least, describe_share, trials_needed
+from netsim.results.verdict import HELD, INCONCLUSIVE, MEASURED, NOT_JUDGED, VIOLATED, RateFinding
 
 Runs: TypeAlias = Sequence[Mapping[str, Any]]
 REPAIRS_NEEDED: Final = 30
 """The number of repairs from which their times say enough about the loss rate."""
 
 
-def _share(what: str, hits: int, trials: int) -> str:
-    low, high = share_interval(hits, trials)
-    return f"{what}: {hits:,} of {trials:,}, 95 % interval {100 * low:.4g} to {100 * high:.4g} %"
-
-
 def _at_least(what: str, hits: int, trials: int, least: float, option: str) -> RateFinding:
     """Return whether a success rate is significantly above its limit."""
-    sentence = f"{_share(what, hits, trials)}; required: {100 * least:g} %"
+    sentence = f"{describe_share(what, hits, trials)}; required: {100 * least:g} %"
     if hits >= least * trials and at_least(hits, trials, least) < LEVEL:
         return RateFinding(HELD, sentence)
     if 1 - at_least(hits + 1, trials, least) < LEVEL:
@@ -47,8 +41,10 @@ def of_overlay(runs: Runs) -> list[RateFinding]:
         least = named(runs[0]["scenario"]).look_ups_found / 1_000
         findings.append(_at_least("successful lookups", _total(runs, "look_ups_found"), trials, least, "look_ups"))
     if sought := _total(runs, "target_look_ups"):
-        sentence = _share("successful lookups of the target", _total(runs, "target_look_ups_found"), sought)
-        findings.append(RateFinding(HELD, f"{sentence}; no invariant covers them"))
+        sentence = describe_share("successful lookups of the target", _total(runs, "target_look_ups_found"), sought)
+        # The peer directory's invariant covers a hidden node, but none covers hidden content.
+        status = NOT_JUDGED if runs[0]["scenario"] == "content-eclipse" else MEASURED
+        findings.append(RateFinding(status, f"{sentence}; no invariant covers them"))
     desktops = [run["desktops"] for run in runs if "desktops" in run]
     if settled := _total(desktops, "look_ups"):
         resolved = _total(desktops, "look_ups_found")
@@ -59,13 +55,20 @@ def of_overlay(runs: Runs) -> list[RateFinding]:
 def of_gossip_attack(runs: Runs) -> list[RateFinding]:
     """State how well the deliveries determine the loss rate."""
     wanted = _total(runs, "deliveries_wanted")
-    return [RateFinding(HELD, _share("lost deliveries", _total(runs, "deliveries_lost"), wanted))] if wanted else []
+    if not wanted:
+        return []
+    lost = _total(runs, "deliveries_lost")
+    least = runs[0]["options"]["least"]
+    sentence = describe_share("lost deliveries", lost, wanted)
+    if not least:
+        return [RateFinding(NOT_JUDGED, f"{sentence}; with least=0, no invariant covers them")]
+    return [RateFinding(HELD if 1_000 * (wanted - lost) >= least * wanted else VIOLATED, sentence)]
 
 
 def of_agreement(runs: Runs) -> list[RateFinding]:
     """State how well the slots determine the block rate, and whether a run ended too soon to judge its finality."""
     slots = _total(runs, "slots")
-    findings = [RateFinding(HELD, _share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
+    findings = [RateFinding(MEASURED, describe_share("slots with a block", min(slots, _total(runs, "blocks")), slots))]
     # Two overdue checkpoints are a violation. `club-life` may end without a quorum, and checks recovery instead.
     if any(run["checkpoints_overdue"] == 1 and run["scenario"] != "club-life" for run in runs):
         sentence = "finality was behind at the end, too briefly to tell whether it returns: raise --minutes"
@@ -103,21 +106,10 @@ def of_durability(runs: Runs) -> list[RateFinding]:
     return [RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: {fix}")]
 
 
-def of_economy(runs: Runs) -> list[RateFinding]:
-    """Weigh each row that has a limit on its share of the slots."""
-    findings = []
-    for rows in zip(*(run["table"] for run in runs), strict=False):
-        if any(row["bound"] is None for row in rows):
-            continue
-        slots = _total(rows, "slots")
-        led = round(sum(row["share_slots"] * row["slots"] for row in rows))
-        bound = sum(row["bound"] * row["slots"] for row in rows) / slots
-        what = f"slots of “{rows[0]['strategy']}”, n = {rows[0]['n']}"
-        sentence = f"{_share(what, led, slots)}; allowed: {100 * bound:.4g} %"
-        if at_least(led, slots, bound) < LUCK:
-            findings.append(RateFinding(VIOLATED, sentence))
-        elif 1 - at_least(led + 1, slots, bound) < LUCK:
-            findings.append(RateFinding(HELD, sentence))
-        else:
-            findings.append(RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: raise --minutes or --seeds"))
-    return findings
+def of_skipped_faults(runs: Runs) -> list[RateFinding]:
+    """Name the planned faults that happened in none of the runs."""
+    return [
+        RateFinding(NOT_JUDGED, f"a planned fault never happened: {fault}")
+        for fault in runs[0].get("faults_skipped", ())
+        if all(fault in run["faults_skipped"] for run in runs)
+    ]

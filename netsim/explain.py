@@ -88,6 +88,9 @@ MEANS_IN: Final[Mapping[str, Mapping[str, str]]] = {
     "poot-collude": {
         "share": "percentage of nodes that collude (0: three rows each for 5, 10, 20 and 33)",
         "times": "factor by which they inflate each other's work",
+        "colluders": "number of nodes that collude (0: use share)",
+        "tactic": "1: deny the others' work; 2: stay silent; 3: also select statements (0: one row each)",
+        "gone_h": "epoch from which one honest member stays offline (0: never)",
     },
 }
 """Options with a scenario-specific meaning. Those specific to a whole kind are in netsim.scenario_kinds."""

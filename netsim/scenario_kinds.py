@@ -28,6 +28,7 @@ from netsim.results.metrics import Metric
 from netsim.results.run import Report, Run
 from netsim.results.verdict import RateFinding, conclude
 from netsim.rewards import cases, economy_report
+from netsim.rewards.findings import weigh_rewards
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replica_protocol.host_messages import Stored
@@ -85,13 +86,17 @@ class WorldKind:
     leaves_tape: bool = True
     """Whether a failed run writes a replay file. Otherwise its command line is enough to reproduce it."""
 
+    def findings(self, runs: evidence.Runs) -> list[RateFinding]:
+        """Return all findings of one or more results."""
+        return [*self.weigh(runs), *evidence.of_skipped_faults(runs)]
+
     def result(self, stage: Any, run: Run) -> dict[str, Any]:
         """Return the results of a finished simulation as JSON data, with its verdict and the evidence for it."""
-        numbers = self.report.result(stage, run)
+        numbers = {**self.report.result(stage, run), "faults_skipped": subjects.skipped_faults(run.recipe)}
         subject = self.subject(stage, run.recipe)
         return {
             **numbers,
-            **conclude(numbers, subject.events, self.weigh([numbers])),
+            **conclude(numbers, subject.events, self.findings([numbers])),
             "affected": subject._asdict(),
             "network_create": network_command(numbers["options"]),
         }
@@ -279,7 +284,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "ever_led": Metric("Nodes that led at least once", "% of nodes", 100),
         },
         subjects.of_economy,
-        evidence.of_economy,
+        weigh_rewards,
         means={"share": "percentage of the work that the operator does"},
         has_slots=True,
         leaves_tape=False,

@@ -11,7 +11,8 @@ from typing import NamedTuple
 from netsim.catalogue import named
 from netsim.consensus.equivocators import Doubled
 from netsim.consensus.scenarios import AgreementStage, own_faults
-from netsim.engine.fault_types import EVIDENCE, Admit, Dismiss, Fault, Leave, RottenDisk
+from netsim.engine.fault_types import EVIDENCE, Admit, Churn, Dismiss, Fault, Leave, MassRestart, RottenDisk
+from netsim.engine.faults import Plan, expand, format_fault, without_empty_field
 from netsim.engine.replay import Recipe
 from netsim.engine.world import World
 from netsim.peers.adversaries import Intruder
@@ -21,6 +22,7 @@ from netsim.peers.gossip_attacks import GossipAttackStage
 from netsim.peers.setup import Stage
 from netsim.replicas.adversaries import SERVED, SHOWN
 from netsim.replicas.durability import DurabilityStage
+from netsim.rewards.behaviours import CheckedBehaviour
 from netsim.rewards.cases import EconomyStage
 
 
@@ -34,6 +36,17 @@ class RunSubject(NamedTuple):
 def _faults(world: World, planned: Iterable[Fault], *expected: str) -> dict[str, int]:
     """Count the faults that had an effect, for each kind that is planned or that the scenario is named after."""
     return {name: world.effective(name) for name in (*expected, *(EVIDENCE[type(fault)] for fault in planned))}
+
+
+def skipped_faults(recipe: Recipe) -> list[str]:
+    """Return the planned faults that start after the end or draw no event. Others of their kind would hide that."""
+    skipped = []
+    for fault in recipe.plan.faults:
+        is_random = isinstance(fault, Churn | MassRestart)
+        events = expand(Plan((fault,)), recipe.seed, recipe.nodes).faults if is_random else (fault,)
+        if all(event.at > recipe.duration_ms for event in events):
+            skipped.append(without_empty_field(format_fault(fault)))
+    return skipped
 
 
 def of_overlay(stage: Stage, recipe: Recipe) -> RunSubject:
@@ -125,8 +138,14 @@ def of_economy(stage: EconomyStage, recipe: Recipe) -> RunSubject:
     """Return the subject of an economy scenario, over all rows. Its nodes are the identities under test."""
     events = {name: stage.acts[name] for name in named(recipe.scenario).needs}
     tested = [case.operators[-1] for case in stage.cases if case.strategy != "none"]
+    if recipe.behaviour:
+        events = {
+            f"dishonest decisions of {case.strategy} (n = {case.n})": strategy.deviations
+            for case in stage.cases
+            if isinstance(strategy := case.operators[-1].strategy, CheckedBehaviour)
+        }
     identities = max((operator.identities for operator in tested), default=0)
-    if recipe.scenario == "poot-split":
+    if recipe.scenario == "poot-split" and not recipe.behaviour:
         events["additional identities"] = identities - 1
     if tested:
         events["rows in which the operator worked"] = sum(row.share_work > 0 for row in stage.rows)

@@ -67,6 +67,8 @@ class Recipe:
     options: tuple[tuple[str, int | str], ...] = ()
     """A decimal is held as text, because replay files cannot encode floats."""
     plan: Plan = NO_FAULTS
+    behaviour: str = ""
+    """The path of a designer's Python file. Replay and scenario files cannot set it, because it runs code."""
 
     def option_values(self) -> dict[str, Any]:
         """Return the options as numbers: a float for a decimal, and otherwise an int."""

@@ -147,7 +147,7 @@ def merge_results(batch: Batch) -> dict[str, Any]:
     """Return a batch as JSON data: its settings, each run's result and each metric's statistics."""
     first = batch.results[0]
     over: dict[str, Estimate] = {name: estimate(values) for name, values in figures(batch.results).items()}
-    pooled = kind_of(first["scenario"]).weigh(batch.results) if first["scenario"] in SCENARIOS else []
+    pooled = kind_of(first["scenario"]).findings(batch.results) if first["scenario"] in SCENARIOS else []
     return {
         "scenario": first["scenario"],
         "nodes": first["nodes"],
@@ -159,9 +159,14 @@ def merge_results(batch: Batch) -> dict[str, Any]:
         **conclude_batch(batch.results, pooled, is_partial=batch.partial),
         "affected": sum_affected(batch.results),
         "network_create": first.get("network_create"),
-        "figures": {name: one._asdict() for name, one in over.items()},
+        "figures": {name: _estimate_to_json(one) for name, one in over.items()},
         "runs": list(batch.results),
     }
+
+
+def _estimate_to_json(figure: Estimate) -> dict[str, Any]:
+    """Return an estimate as JSON data. Seeds that all observed nothing give no interval."""
+    return figure._asdict() | ({} if figure.least or figure.most else {"low": None, "high": None})
 
 
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
@@ -184,7 +189,7 @@ def format_summary(numbers: Mapping[str, Any]) -> list[str]:
 def format_interval(metric: Metric, one: Mapping[str, Any]) -> str:
     """Format the confidence interval of a key metric. One seed has none, and equal values need none."""
     if one["least"] == one["most"]:
-        return "unknown" if one["seeds"] == 1 else ""
+        return "unknown" if one["seeds"] == 1 else "" if one["most"] else "none observed"
     return f"{metric.format(max(0.0, one['low']))} … {metric.format(one['high'])}"
 
 

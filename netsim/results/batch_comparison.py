@@ -126,4 +126,4 @@ def summarize(compared: BatchComparison) -> tuple[list[str], SummaryTable]:
 
 
 def _format_estimate(one: Estimate) -> str:
-    return f"{one.mean:,.5g}" + (f" ± {one.high - one.mean:.2g}" if one.seeds > 1 else "")
+    return f"{one.mean:,.5g}" + (f" ± {one.high - one.mean:.2g}" if one.least < one.most else "")

@@ -12,6 +12,7 @@ from netsim.results.page import (
     NAME,
     TESTNET,
     answer,
+    answer_class,
     document,
     render_chart_grid,
     render_charts,
@@ -36,7 +37,7 @@ def page(
     heads = [
         (
             f"<div><h2>{letter}: {text(name)}</h2><p "
-            f'class="answer{"" if side.get("ok", True) else " broke"}">'
+            f'class="{answer_class(side)}">'
             f"{text(answer(side) if 'broken' in side else 'Outcome unknown.')}</p></div>"
         )
         for letter, name, side in zip("AB", names, sides, strict=True)

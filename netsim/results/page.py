@@ -44,7 +44,7 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
     parts = [
         f"<h1>{text(title)}</h1>",
         f"<p>{_mark_code(text(capitalise(data['shows'])))}.{_faults_note(len(faults))}</p>",
-        f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
+        f'<p class="{answer_class(numbers)}">{text(answer(numbers))}</p>',
         _key_metrics(numbers, kind.decides),
         *([render_list("Evidence", evidence)] if (evidence := describe_evidence(numbers)) else []),
         *([_player(seen)] if seen and seen["hops"] else []),
@@ -123,6 +123,13 @@ def text(value: object) -> str:
     return html.escape(str(value))
 
 
+def answer_class(numbers: Mapping[str, Any]) -> str:
+    """Return the CSS classes that colour an outcome."""
+    if numbers.get("verdict") == NOT_JUDGED:
+        return "answer unjudged"
+    return "answer" if numbers.get("ok", True) else "answer broke"
+
+
 def answer(numbers: Mapping[str, Any]) -> str:
     """Return the outcome of a run or batch as a sentence."""
     if numbers["partial"]:
@@ -156,7 +163,7 @@ def _render_summary(summary: Sequence[SummaryItem]) -> list[str]:
 
 
 def _invariants(checks: Sequence[str], numbers: Mapping[str, Any]) -> str:
-    kind = "held" if verdict_of(numbers) == HELD else "open"
+    kind = {HELD: "held", NOT_JUDGED: "unjudged"}.get(verdict_of(numbers), "open")
     return "<ul>" + "".join(f'<li class="{kind}">{text(check)}</li>' for check in checks) + "</ul>"
 
 
@@ -193,7 +200,7 @@ def _estimates(numbers: Mapping[str, Any]) -> str:
         (
             name,
             f"{figure['mean']:,.6g}",
-            f"{figure['low']:,.5g} … {figure['high']:,.5g}",
+            "–" if figure["least"] == figure["most"] else f"{figure['low']:,.5g} … {figure['high']:,.5g}",
             f"{figure['least']:,.6g}",
             f"{figure['most']:,.6g}",
         )

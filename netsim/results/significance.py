@@ -126,6 +126,12 @@ def share_interval(hits: int, trials: int) -> tuple[float, float]:
     return max(0.0, round((middle - half) / (trials + z * z), 12)), min(1.0, (middle + half) / (trials + z * z))
 
 
+def describe_share(what: str, hits: int, trials: int) -> str:
+    """Format a count of one or more trials with its interval."""
+    low, high = share_interval(hits, trials)
+    return f"{what}: {hits:,} of {trials:,}, 95 % interval {100 * low:.4g} to {100 * high:.4g} %"
+
+
 def trials_needed(least: float) -> int:
     """Return the number of trials that must all succeed to show a success rate above `least`."""
     return math.floor(math.log(LEVEL) / math.log(least)) + 1

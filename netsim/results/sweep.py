@@ -130,7 +130,8 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
             for verdict in sorted({*failed.values()})
         ]
         if len(numbers["seeds"]) > 1:
-            ends = [(value, max(0.0, metric.factor * one[end])) for value, one in known for end in ("low", "high")]
+            bounded = [(value, one) for value, one in known if one["high"] is not None]
+            ends = [(value, max(0.0, metric.factor * one[end])) for value, one in bounded for end in ("low", "high")]
             series.append(Series("95 % interval", "ranges", ends))
         first, last = (
             f"{metric.format(one['mean'])} at {option} = {value:,}" + (f" ({failed[value]})" if value in failed else "")

@@ -6,6 +6,9 @@ docs/internals/protocol.md §5: its
 share of the slots is at most 1.33 times its share of the real work, plus 0.01. Rows with other leader rules or more
 adversaries are only for comparison.
 
+A row reports the steady state if the run reaches it, and otherwise the start-up. Its control is the same network with
+an honest operator, since absences and chance move the ratio too.
+
 Source: docs/internals/protocol.md §4 to §8.
 """
 
@@ -15,7 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
 from math import sqrt
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
@@ -23,8 +26,9 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
 from netsim.engine.replay import Recipe
-from netsim.network_rules import params_from_options, rules_2_era_of
+from netsim.network_rules import epoch_ms, params_from_options, rules_2_era_of
 from netsim.results.significance import at_least
+from netsim.rewards.behaviours import CheckedBehaviour, load_behaviours
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rig_with_rate, rigs, share_of
 from netsim.rewards.strategies import HONEST, Censor, Collude, Overclaim, Preempt, Strategy, Withhold
@@ -40,10 +44,26 @@ UP: Final = 950
 
 SESSIONS_MAX: Final = 15_000
 
+STARTUP_EPOCHS: Final = 168
+"""The length of the start-up. Nodes earn their first credits up to a day apart, which matters little after a week."""
+
+STEADY_EPOCHS: Final = 24
+"""The shortest steady state that is reported separately."""
+
+RATIOS: Final = {
+    "startup_ratio": "start-up",
+    "startup_control_ratio": "start-up if honest",
+    "steady_ratio": "steady state",
+    "steady_control_ratio": "steady state if honest",
+}
+"""The fields of a row that compare the phases and the control, with their titles."""
+
 SPLITS: Final = (1, 2, 5, 10, 20, 50)
 CARTELS: Final = (5, 10, 20, 33)
 OVERCLAIMS: Final = (0, 2, 5, 20)
 WASHERS: Final = (0, 10, 100)
+
+CONTROL: Final = "honest control"
 
 Nodes = frozenset[NodeId]
 
@@ -54,11 +74,27 @@ class Case(NamedTuple):
     strategy: str
     n: int
     """The number of identities, or of accounts that open sessions only to earn rewards."""
-    adversaries: int
+    adversaries: float
     """The percentage of adversaries."""
     operators: tuple[Operator, ...]
     """The last operator is the one under test."""
     rule: LeaderRule = LeaderRule.SORTITION
+
+    def with_operator(self, **changes: Any) -> "Case":
+        """Return the case with other attributes for the operator under test."""
+        return self._replace(operators=(*self.operators[:-1], replace(self.operators[-1], **changes)))
+
+    @property
+    def control(self) -> "Case":
+        """The same network, in which the operator is honest, opens no wash sessions and does not split its work."""
+        identities = 1 if self.strategy == "split" else self.operators[-1].identities
+        honest = self.with_operator(strategy=HONEST, owners=0, identities=identities)
+        return Case(CONTROL, identities, 0, honest.operators, self.rule)
+
+    @property
+    def is_honest(self) -> bool:
+        """Whether the case is its own control."""
+        return self.operators == self.control.operators
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +106,9 @@ class Share:
     n: int
     share_work: float
     share_slots: float
-    ratio: float
-    """The share of the slots divided by the share of the work."""
-    error: float
+    ratio: float | None
+    """The share of the slots divided by the share of the work, or None without work."""
+    error: float | None
     """The standard error of the ratio, assuming independent slots."""
     share_lucid: float
     lucid: int
@@ -101,6 +137,10 @@ class Share:
     """The share of real work that earned nothing because fewer than five of nine witnesses reported."""
     wash_paid: int
     digest: str
+    startup_ratio: float | None = None
+    startup_control_ratio: float | None = None
+    steady_ratio: float | None = None
+    steady_control_ratio: float | None = None
 
     @property
     def is_within(self) -> bool:
@@ -155,6 +195,11 @@ class EconomyStage:
         self.slots = recipe.duration_ms // self.spec.slot_ms
         self.begins = Economy(recipe.seed, cases[0].operators, self.spec, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
+        self.startup_ends = max(STARTUP_EPOCHS * self.spec.hour_slots, 2 * self.begins)
+        self.steady_needs = self.startup_ends + STEADY_EPOCHS * self.spec.hour_slots
+        self.has_steady_state = self.slots >= self.steady_needs
+        self.simulations = _with_controls(cases)
+        self.controls: dict[Case, list[Share]] = {}
         self.rows: list[Share] = []
         self.acts: Counter[str] = Counter()
         self.played = 0
@@ -166,25 +211,44 @@ class EconomyStage:
 
         A simulation that is interrupted by Ctrl-C still produces rows for its completed part.
         """
-        load = int(self.recipe.option_values()["sessions"] * self.recipe.nodes // 100)
-        for case in self.cases[self.played :]:
+        load = _sessions_per_epoch(self.recipe)
+        for case in self.simulations[self.played :]:
             spec = replace(self.spec, leader_rule=case.rule)
             economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, rules_2_era=self.rules_2_era)
+            phases: list[list[Share]] = []
             try:
                 for until in range(0, self.slots + spec.hour_slots, spec.hour_slots):
                     economy.run(min(until, self.slots))
+                    if until == self.startup_ends and self.has_steady_state:
+                        phases.append(_rows(case, economy))
+                        economy.reset_totals()
                     gc.freeze()  # retained objects have no cycles, and scanning them took a quarter of the time
-                    show(self.played * self.slots + economy.slot, len(self.cases) * self.slots)
+                    show(self.played * self.slots + economy.slot, len(self.simulations) * self.slots)
             except KeyboardInterrupt:
                 if economy.counts:
                     self.cut = economy.slot
-                    self.rows += _rows(case, economy)
+                    self._record(case, economy, phases)
                 raise
             self.played += 1
-            self.acts += economy.acts
-            self.rows += _rows(case, economy)
+            self._record(case, economy, phases)
             del economy
             gc.unfreeze()
+
+    def _record(self, case: Case, economy: Economy, finished: Sequence[list[Share]]) -> None:
+        """Add the rows of a simulation's last phase, with the ratios of each phase and of the control."""
+        phases = [*finished, _rows(case, economy)] if economy.led or not finished else finished
+        rows = [
+            replace(last, startup_ratio=first.ratio, steady_ratio=last.ratio if len(phases) > 1 else None)
+            for first, last in zip(phases[0], phases[-1], strict=True)
+        ]
+        if case.is_honest:
+            self.controls[case.control] = rows
+        if case.strategy != CONTROL:
+            self.acts += economy.acts
+            self.rows += [
+                replace(row, startup_control_ratio=control.startup_ratio, steady_control_ratio=control.steady_ratio)
+                for row, control in zip(rows, self.controls[case.control], strict=True)
+            ]
 
     def digest(self) -> str:
         """Return the BLAKE3 digest of the proposer digests of all simulations, in order."""
@@ -198,6 +262,23 @@ class EconomyStage:
             for row in self.rows
             if not row.is_within
         ]
+
+
+def _with_controls(cases: Sequence[Case]) -> list[Case]:
+    """Return the cases, each preceded by its control unless that is simulated anyway."""
+    simulations: list[Case] = []
+    for case in cases:
+        if not case.is_honest and all(earlier.control != case.control for earlier in simulations):
+            simulations.append(case.control)
+        simulations.append(case)
+    return simulations
+
+
+def _sessions_per_epoch(recipe: Recipe) -> float:
+    """Return the mean load. A whole option gives a whole load, unless a small network would then have none."""
+    sessions: float = recipe.option_values()["sessions"]
+    load = sessions * recipe.nodes / 100
+    return int(load) if isinstance(sessions, int) and load >= 1 else load
 
 
 def _rows(case: Case, economy: Economy) -> list[Share]:
@@ -225,6 +306,7 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
     lucid = max(1, sum(earned))
     share_work = sum(economy.worked[node] for node in own) / work
     share_slots = sum(economy.led[node] for node in own) / slots
+    variance = share_slots * (1 - share_slots) or 1 / slots  # leading no slot, or all, is not a certain result
     judged = case.rule is LeaderRule.SORTITION and case.adversaries <= ADVERSARIES_MAX
     allowed = target(share_work)
     bound = allowed if judged and allowed < 1 else None  # a bound of all slots cannot be exceeded
@@ -234,8 +316,8 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
         n=case.n,
         share_work=share_work,
         share_slots=share_slots,
-        ratio=share_slots / share_work if share_work else 0.0,
-        error=sqrt(share_slots * (1 - share_slots) / slots) / share_work if share_work else 0.0,
+        ratio=share_slots / share_work if share_work else None,
+        error=sqrt(variance / slots) / share_work if share_work else None,
         share_lucid=sum(economy.earned[node] for node in own) / lucid,
         lucid=sum(economy.earned[node] for node in own),
         misses=sum(economy.misses[node] for node in own),
@@ -301,24 +383,38 @@ def _split(recipe: Recipe, options: Options) -> list[Case]:
     ]
 
 
+def _cartel_sizes(nodes: int, options: Options) -> list[int]:
+    if options["colluders"] and options["share"]:
+        raise UnknownScenarioError("the options colluders and share both set the number of colluders: use only one")
+    if options["colluders"] or options["share"]:
+        return [options["colluders"] or count_share(nodes, "share", options["share"])]
+    return sorted({max(1, nodes * percent // 100) for percent in CARTELS})
+
+
 def _collude(recipe: Recipe, options: Options) -> list[Case]:
+    real, times, tactic, gone = (options[name] for name in ("real", "times", "tactic", "gone_h"))
+    strategies = (
+        Collude("inflate, deny", times, silent=False),
+        Collude("inflate, silent", times, silent=True),
+        Collude("inflate, select", times, silent=True, selects=True),
+    )
+    if tactic > len(strategies):
+        raise UnknownScenarioError(f"the option tactic is {tactic}: must be from 0 to {len(strategies)}")
+    if gone * epoch_ms(options) >= recipe.duration_ms:
+        raise UnknownScenarioError("the run ends before the member leaves: lower gone_h, or increase --minutes")
+    others, setups = _others(recipe, recipe.nodes, away=options["away"] / 100)
+    others = (others[0], replace(others[1], gone_epoch=gone), *others[2:])
     made = []
-    for percent in (options["share"],) if options["share"] else CARTELS:
-        count = count_share(recipe.nodes, "share", percent)
-        others, setups = _others(recipe, recipe.nodes)
-        real = options["real"]
-        times = options["times"]
+    for count in _cartel_sizes(recipe.nodes, options):
+        if recipe.nodes < (least := count + 1 + bool(gone)):
+            raise UnknownScenarioError(f"the colluders leave too few honest nodes: use --nodes {least} or more")
         own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in setups[-count:])
-        strategies = (
-            Collude("inflate, deny", times, silent=False),
-            Collude("inflate, silent", times, silent=True),
-            Collude("inflate, select", times, silent=True, selects=True),
-        )
+        percent = 100 * count / recipe.nodes
         # Rules 2 tolerate one lying witness even in a club where one node is more than a fifth of all.
         adversaries = min(percent, ADVERSARIES_MAX) if count == 1 and rules_2_era_of(options) == 0 else percent
         made += [
             Case(strategy.name, count, adversaries, (*others[:-count], Operator("watched", own, count, strategy)))
-            for strategy in strategies
+            for strategy in (strategies[tactic - 1 : tactic] if tactic else strategies)
         ]
     return made
 
@@ -374,6 +470,18 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
 }
 
 
+def _with_behaviours(cases: Sequence[Case], file: str) -> list[Case]:
+    """Return a case for each behaviour in a designer's file and each operator that the scenario tests."""
+    if cases[0].strategy == "none":
+        raise UnknownScenarioError("poot-baseline has no operator under test: use --behaviour with poot-collude")
+    behaviours = load_behaviours(file)
+    return [
+        case.with_operator(strategy=CheckedBehaviour(file, behaviour))._replace(strategy=behaviour.__name__)
+        for case in {(case.n, case.rule): case for case in cases}.values()
+        for behaviour in behaviours
+    ]
+
+
 def stage(recipe: Recipe) -> EconomyStage:
     """Prepare the simulations of an economy scenario from a run's settings. Raise UnknownScenarioError if invalid."""
     options = recipe.option_values()
@@ -395,6 +503,8 @@ def stage(recipe: Recipe) -> EconomyStage:
             "lower it or --nodes"
         )
     cases = CASES[recipe.scenario](recipe, options)
+    if recipe.behaviour:
+        cases = _with_behaviours(cases, recipe.behaviour)
     if "leader_rule" in options:
         cases = [case._replace(rule=LeaderRule(options["leader_rule"])) for case in cases]
     made = EconomyStage(recipe, cases)

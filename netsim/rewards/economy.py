@@ -92,7 +92,7 @@ class Economy:
         operators: Sequence[Operator],
         params: Params,
         slots: int,
-        sessions: int,
+        sessions: float,
         *,
         rules_2_era: int | None = None,
     ) -> None:
@@ -107,6 +107,9 @@ class Economy:
         nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
+        for identity in self.identities:
+            if 0 < (gone := operators[identity.operator].gone_epoch * params.hour_slots) <= slots:
+                self.up[identity.rig][gone:] = bytes(slots + 1 - gone)
         self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
         self.state: State = genesis_state(self.spec, genesis_registry(nodes, {}))
         self.server = nodes[0]
@@ -138,7 +141,7 @@ class Economy:
         self.unwitnessed = 0
         """The MB of real work that too few witnesses observed."""
         self.slot = 0
-        self._schedule_votes(0)
+        self._begin_epoch(0)
 
     def run(self, until: int) -> None:
         """Advance up to and including slot `until`."""
@@ -152,6 +155,12 @@ class Economy:
     def counts(self) -> bool:
         """Whether the current slot counts towards the results, which it does once work determines the leaders."""
         return self.slot >= self.begins
+
+    def reset_totals(self) -> None:
+        """Count the results from the next slot on."""
+        for totals in (self.led, self.earned, self.misses, self.worked):
+            totals.clear()
+        self.fallbacks = self.reports = self.reports_lost = self.wash_paid = self.unwitnessed = 0
 
     def digest(self) -> str:
         """Return the digest of the sequence of proposers so far."""
@@ -174,7 +183,12 @@ class Economy:
         votes = {(epoch - 1, voter): made.final for voter in self.voted}
         happened = EpochChanges(made.justified, made.final, votes=votes)
         self.state = replace(state, recent=(*state.recent, made)[-kept:], happened=happened)
+        self._begin_epoch(epoch)
+
+    def _begin_epoch(self, epoch: int) -> None:
         self._schedule_votes(epoch)
+        for operator in self.operators:
+            operator.strategy.begin_epoch(epoch)
 
     def _schedule_votes(self, epoch: int) -> None:
         """Schedule the votes of the voters that are online in their slot. Each vote makes the next slot busy."""
@@ -334,7 +348,7 @@ class Economy:
         """Generate the sessions closed in a slot, each stored by three online entities if there are enough."""
         rng = derive(self.seed, "sessions", slot)
         holders = derive(self.seed, "holders", slot)
-        owners = max(1, OWNERS * self.sessions)
+        owners = max(1, int(OWNERS * self.sessions))
         made = []
         for turn in range(_poisson(rng, self.sessions / self.params.hour_slots)):
             size = int(MB * SESSION_MB * rng.lognormvariate(0, SESSION_SPREAD))

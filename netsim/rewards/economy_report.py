@@ -6,11 +6,12 @@ from statistics import fmean
 from typing import Any, Final
 
 from consensus.blocks.block import REPORTS_MAX
+from netsim.catalogue import MINUTE
 from netsim.results.chart import Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.run import Run, outcome
-from netsim.results.verdict import NO_SUBJECT
-from netsim.rewards.cases import EconomyStage, Share
+from netsim.results.verdict import NO_SUBJECT, NOT_JUDGED, verdict_of
+from netsim.rewards.cases import RATIOS, EconomyStage, Share
 
 MEANS: Final = ("server_share_blocks", "server_share_lucid", "gini_work", "gini_slots", "correlation", "ever_led")
 """The per-row metrics whose mean is reported for the whole run."""
@@ -20,12 +21,15 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
     """Return the results of a run as JSON data. The per-row results are under `table`."""
     broken = stage.violations()
     slots = stage.played * stage.slots + stage.cut
+    steady_minutes = -(-stage.steady_needs * stage.spec.slot_ms // MINUTE)
     return {
         "scenario": run.recipe.scenario,
         "seed": run.recipe.seed,
         "nodes": run.recipe.nodes,
         "slots": stage.slots,
-        "counted_slots": stage.slots - stage.begins + 1,
+        "counted_slots": stage.slots - (stage.startup_ends if stage.has_steady_state else stage.begins - 1),
+        "minutes_to_steady_state": None if stage.has_steady_state else steady_minutes,
+        "behaviour": run.recipe.behaviour or None,
         "options": run.recipe.option_values(),
         "virtual_s": stage.slots * stage.spec.slot_ms / 1000,
         "partial": run.partial,
@@ -35,7 +39,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
         "digest": stage.digest(),
         "table": [_short(row) for row in stage.rows],
         "rows": {f"{row.strategy}, n = {row.n}, {row.rule}": _shares(row) for row in stage.rows},
-        **{name: round(fmean([getattr(row, name) for row in stage.rows] or [0.0]), 4) for name in MEANS},
+        **{name: round(fmean(getattr(row, name) for row in stage.rows), 4) if stage.rows else None for name in MEANS},
         "slots_per_s": round(slots / run.wall_s) if run.wall_s else None,
         "wall_s": round(run.wall_s, 2),
         "cpu_s": round(run.cpu_s, 2),
@@ -44,9 +48,10 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
     }
 
 
-def _shares(row: Share) -> dict[str, float]:
+def _shares(row: Share) -> dict[str, float | None]:
     """Return the metrics of a row by which runs are compared."""
-    return {name: round(getattr(row, name), 4) for name in ("share_work", "share_slots", "ratio", "share_lucid")}
+    short = _short(row)
+    return {name: short[name] for name in ("share_work", "share_slots", "ratio", "share_lucid", *RATIOS)}
 
 
 def _short(row: Share) -> dict[str, Any]:
@@ -70,8 +75,8 @@ def figures(stage: EconomyStage) -> Sequence[Figure]:
         for label, name in (("real work", "share_work"), ("slots", "share_slots"), ("LUCID", "share_lucid"))
     )
     bounds = [(100 * row.bound, index) for index, row in enumerate(rows) if row.bound is not None]
-    most = max(rows, key=lambda row: row.ratio, default=None)
-    caption = "No simulation finished"
+    most = max((row for row in rows if row.ratio is not None), key=lambda row: row.ratio or 0, default=None)
+    caption = "No work of the operator was observed"
     if most is not None:
         caption = f"“{most.strategy}” leads most for its work: {most.ratio:.2f} times its share, ± {most.error:.2f}"
     panel = Panel(
@@ -102,16 +107,34 @@ def _minutes_needed(numbers: Mapping[str, Any], inconclusive: Sequence[Mapping[s
     return -(-int(slots * numbers["virtual_s"] / numbers["slots"] / 60) // 100) * 100
 
 
+def _headline(numbers: Mapping[str, Any]) -> str:
+    check = numbers["broken"] and numbers["broken"]["check"]
+    if numbers["partial"] or check == NO_SUBJECT:
+        return outcome(numbers)
+    if verdict_of(numbers) == NOT_JUDGED:
+        judged = sum(row["bound"] is not None for row in numbers["table"])
+        return (f"within the target in {judged} row(s), the others " if judged else "") + outcome(numbers)
+    if check:
+        return "the target is exceeded" if check == "Target" else "too few slots for a significant result"
+    return "within the target"
+
+
+def _phase_table(rows: Sequence[Mapping[str, Any]]) -> SummaryTable:
+    """Return each row's ratio during and after the start-up, beside that of its honest control."""
+    cells = [("ratio of", "rule", "n", *RATIOS.values())]
+    for row in rows:
+        ratios = ("not observed" if row[name] is None else f"{row[name]:.2f}" for name in RATIOS)
+        cells.append((row["strategy"], row["rule"], f"{row['n']}", *ratios))
+    return SummaryTable(cells, frozenset({0, 1}))
+
+
 def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
     """Return the summary for the terminal."""
     inconclusive = [row for row in numbers["table"] if not row["told"]]
-    kept = "compared"
-    if any(row["bound"] for row in numbers["table"]):
-        kept = "too few slots for a significant result" if inconclusive else "within the target"
-    check = numbers["broken"] and numbers["broken"]["check"]
-    state = {"Target": "the target is exceeded", NO_SUBJECT: outcome(numbers)}.get(check, kept)
-    state = outcome(numbers) if numbers["partial"] else state
-    summary: list[SummaryItem] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
+    title = f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {_headline(numbers)}"
+    if not numbers["table"]:
+        return [title, "no slot was counted"]
+    summary: list[SummaryItem] = [title]
     heads = (
         "strategy",
         "rule",
@@ -128,7 +151,8 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
     )
     cells = [heads]
     for row in numbers["table"]:
-        ratio = f"{row['ratio']:.2f} ± {row['error']:.2f}" + ("" if row["within"] else " !")
+        ratio = "no work" if row["ratio"] is None else f"{row['ratio']:.2f} ± {row['error']:.2f}"
+        ratio += "" if row["within"] else " !"
         shares = [f"{100 * row[name]:.2f}" for name in ("share_work", "share_slots", "share_lucid")]
         allowed = "–" if row["bound"] is None else f"{100 * row['bound']:.2f}"
         tail = (
@@ -141,11 +165,13 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
             (row["strategy"], row["rule"], f"{row['n']}", shares[0], shares[1], allowed, ratio, shares[2], *tail)
         )
     summary.append(SummaryTable(cells, frozenset({0, 1})))
+    phase = "start-up" if numbers["minutes_to_steady_state"] else "steady state"
     summary.append(
-        f"{numbers['slots']:,} slots per row, {numbers['counted_slots']:,} of them counted, in {numbers['wall_s']} s; "
-        f"Gini of work {numbers['gini_work']:.2f}, of slots {numbers['gini_slots']:.2f}, "
+        f"{numbers['slots']:,} slots per row, {numbers['counted_slots']:,} of them counted ({phase}), "
+        f"in {numbers['wall_s']} s; Gini of work {numbers['gini_work']:.2f}, of slots {numbers['gini_slots']:.2f}, "
         f"correlation {numbers['correlation']:.3f}"
     )
+    summary.append(_phase_table(numbers["table"]))
     if numbers["slots_of_the_last"] < numbers["slots"]:
         summary.append(f"the last simulation was interrupted after {numbers['slots_of_the_last']:,} slots")
     lost = max((row["reports_lost"] / max(1, row["reports"]) for row in numbers["table"]), default=0)
@@ -159,7 +185,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
             f"too few slots to separate chance from strategy: {rows}. Increase --minutes: "
             f"about {_minutes_needed(numbers, inconclusive):,} would confirm a share of the slots that matches the work"
         )
-    if check == "Target":
+    if numbers["broken"] and numbers["broken"]["check"] == "Target":
         summary.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
     summary.append(f"trace {numbers['digest']}")
     return summary

@@ -62,6 +62,8 @@ class Operator:
     strategy: Strategy = HONEST
     owners: int = 0
     """The number of accounts that each open two sessions a day only to earn rewards."""
+    gone_epoch: int = 0
+    """The epoch from which its computers stay offline, or 0 if they never do."""
 
 
 def work_of(storage: int, relay: int, up: int) -> int:

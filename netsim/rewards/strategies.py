@@ -10,6 +10,8 @@ from typing import Final, Protocol
 from consensus.members.tally import Work
 from consensus.params import PER_MILLE
 
+__all__ = ["Strategy"]
+
 
 class ElectionPreview(Protocol):
     """A preview of the next leader election, for an operator that knows the seed each proposer would produce."""
@@ -34,6 +36,9 @@ class Strategy:
     """Whether the operator publishes in an idle slot at any rank that it holds, before the fallback proposers' turn."""
     overclaim = 0
     """The storage that the operator claims without having it, as a percentage of its real storage."""
+
+    def begin_epoch(self, epoch: int) -> None:
+        """Prepare for an epoch, for a strategy that changes with time."""
 
     def state(self, seen: Work, *, fellow: bool) -> Work | None:
         """Return the work that the operator attests as the witness of a node, or None to attest nothing.
