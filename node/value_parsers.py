@@ -161,6 +161,19 @@ def duration(text: str) -> float:
     return seconds
 
 
+def lease(text: str) -> int:
+    """Parse the length of a lease into seconds, such as 2y, 26 weeks or 90d. `none` is 0."""
+    plain = line(text).lower()
+    if plain in {"none", "off", "never"}:
+        return 0
+    units = _SECONDS | dict.fromkeys(("y", "year", "years"), year := 365 * 86_400)
+    match _parts(plain):
+        case [(number, unit)] if 1 <= number * units.get(unit, 0) <= 100 * year:
+            return round(number * units[unit])
+        case _:
+            raise ArgumentTypeError(f"{text!r} is not a lease: write 180 days, 2 years (at most 100) or none")
+
+
 def stages(text: str) -> list[tuple[int, int]]:
     """Parse a staged rollout such as "5% 0h, 25% 24h, 100% 3 days" into (hours after publication, percent of nodes)."""
     steps = []

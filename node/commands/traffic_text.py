@@ -22,7 +22,7 @@ def show_expected_traffic(terms: NetworkTerms, home: Home, console: Console) -> 
     """Print the monthly traffic that the offered disk space can cause on a network, and return it as a JSON field."""
     config = home.config()
     capacity = config.replicas_gb * 10**9
-    limits = replication_limits(calendar_of(terms), capacity)
+    limits = replication_limits(calendar_of(terms), capacity, terms.storage_terms)
     small, large = (monthly_bytes(limits, nodes, capacity)[0] for nodes in (NODES_MIN, LARGE_NODES))
     limit = f"limit {config.traffic_gb_per_month} GB" if config.traffic_gb_per_month else "no limit"
     console.say(

@@ -12,6 +12,7 @@ from consensus.ids import NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.signatory import LocalKeys
 from consensus.reasons import Acceptance
+from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from consensus.signing import verify_as_is
 from node.chain.executor import Executor
 from node.chain.follower import TOPIC, Chain
@@ -161,7 +162,7 @@ class DaemonContext:
             shedding=lambda: self.traffic.shedding,
             is_current=lambda node: self.presence.is_current(node),  # noqa: PLW0108
         )
-        limits = limits_of(self.calendar, self.capacity)
+        limits = limits_of(self.calendar, self.capacity, self.terms.storage_terms)
         return Peer(self.opened.secrets.identity, random.SystemRandom(), dependencies, limits, rows)
 
     def _consensus(self) -> Callable[[Rows], ConsensusParticipant]:
@@ -233,9 +234,9 @@ class DaemonContext:
         return Acceptance.IGNORE if self.chain is None else self.chain.validate_gossip(topic, author, data)
 
 
-def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
+def limits_of(calendar: Timeline, capacity: int, storage: StorageTerms = ORIGINAL_TERMS) -> PeerLimits:
     """Return the peer's resource limits for the network's slot and epoch lengths and the node's storage capacity."""
     epoch_ms = calendar.epoch_ms
-    replicate = replication_limits(calendar, capacity)
+    replicate = replication_limits(calendar, capacity, storage)
     reconcile = ReconcileLimits(interval_ms=min(60_000, epoch_ms // 4))
     return PeerLimits(upkeep_ms=min(30_000, epoch_ms // 4), replicate=replicate, reconcile=reconcile)

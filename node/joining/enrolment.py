@@ -17,6 +17,7 @@ from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, former_network_file, joined_network, network_of, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
 from node.network_spec.stage_revisions import check_keeps_stages
+from node.network_spec.storage_terms import explain_storage
 from pipeline.proofs.manifest import Signed
 
 FINISH_MOVE: Final = "start the node, or run the same `lucid-node network move` again"
@@ -80,12 +81,13 @@ def _was_used(home: Home) -> bool:
     return home.contacts.exists() or bool(home.journals.directories())
 
 
-def describe_joining(name: str) -> list[str]:
+def describe_joining(terms: NetworkTerms) -> list[str]:
     """Return what changes for the recordings of a node that joins a network."""
     return [
-        f"The members of {name} get encrypted copies of all your recordings, including earlier ones.",
+        f"The members of {terms.genesis.name} get encrypted copies of all your recordings, including earlier ones.",
         "They see when you record and how much. Earlier sessions without an anchor get a late one.",
         "Timestamps and backups continue. `share` invites members, and needs --link for a browser link.",
+        *explain_storage(terms),
     ]
 
 

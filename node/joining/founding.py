@@ -17,6 +17,7 @@ from node.network_spec import network_file
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
 from node.network_spec.parameters import DEFAULT_RULES
+from node.network_spec.storage_terms import NO_CHOICE, StorageChoice, first_storage
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
 from pipeline.clock import wall_ms
@@ -35,6 +36,7 @@ class FoundingRequest:
     admission_bits: int | None = None
     rules: int = DEFAULT_RULES
     bootstrap: tuple[network_file.BootstrapNode, ...] = ()
+    storage: StorageChoice = NO_CHOICE
 
 
 def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> FetchedNetwork:
@@ -58,7 +60,9 @@ def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> F
     bootstrap = request.bootstrap or (network_file.BootstrapNode(author, (own_address(home, request.carrier),)),)
     if home.eras.exists() and not home.network.exists():
         reset_for_new_network(home.eras, identity)
-    terms = network_file.NetworkTerms(genesis, 1, genesis.created, bootstrap)
+    terms = network_file.NetworkTerms(
+        genesis, 1, genesis.created, bootstrap, storage=first_storage(request.storage, genesis)
+    )
     return FetchedNetwork(sign_terms(terms, identity), terms)
 
 

@@ -100,6 +100,7 @@ def install_revision(home: Home, revision: FetchedNetwork, name: str) -> Network
                 f"ask the voters to sign again with `{_repeat_command(terms)}`; nothing was changed"
             )
     check_adoption(home, held, combined.terms, name)
+    check_storage(held, combined.terms, name)
     save_network_file(home, combined.text, first=False)
     return held
 
@@ -129,8 +130,27 @@ def check_adoption(home: Home, held: NetworkTerms, terms: NetworkTerms, name: st
     raise UsageError(f"{name} {problem}: {remedy}; nothing was changed")
 
 
+def check_storage(held: NetworkTerms, terms: NetworkTerms, name: str, epoch: int = 0) -> None:
+    """Raise UsageError if a file drops the storage terms, or cuts short a lease that was renewed by `epoch`.
+
+    Only a signer passes the current epoch, because a member may install the file at any later time.
+    """
+    if held.stated_storage and not terms.stated_storage:
+        problem = "omits the number of copies and the lease that this node's file states"
+    elif terms.storage_terms.shortens(held.storage_terms, epoch):
+        problem = "is out of date, and would let leases lapse too early"
+    else:
+        return
+    raise UsageError(
+        f"{name} {problem}: ask the founder or a voter that has this node's network file to set the terms again "
+        "with `lucid-node network upgrade --copies N --lease DURATION`; nothing was changed"
+    )
+
+
 def _repeat_command(terms: NetworkTerms) -> str:
     """Return the command with which a voter proposes the same terms again."""
+    if terms.amendment and terms.amendment.storage and terms.adoption is None:
+        return "lucid-node network upgrade --copies N --lease DURATION"
     if terms.adoption is None:
         return "lucid-node network upgrade --bootstrap NODE@MULTIADDR"
     if terms.adoption.rules < RULES_3:
@@ -145,6 +165,8 @@ def _check_revisable(home: Home, terms: NetworkTerms, name: str) -> None:
         return
     if unamended(held).adoptions != unamended(terms).adoptions:
         raise UsageError(f"{name} predates the upgrade of the rules: revise {shell_word(home.network)} instead")
+    if held.storage != terms.storage:
+        raise UsageError(f"{name} predates a change of the storage terms: revise {shell_word(home.network)} instead")
     if len(stages_of(held)) > max(1, len(stages_of(terms))):
         raise UsageError(f"{name} predates a change of the payouts: revise {shell_word(home.network)} instead")
 

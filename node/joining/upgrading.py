@@ -1,4 +1,4 @@
-"""Upgrading a network's rules: by a revision that its founder signs, or by an amendment that its voters sign.
+"""Upgrading a network's rules or storage terms: by its founder's revision, or by its voters' amendment.
 
     first voter ── proposal ──→ next voter ── … ──→ a quorum has signed ── network file ──→ every member
 
@@ -15,6 +15,7 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.params import RULES_3
+from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError
@@ -23,10 +24,11 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import FetchedNetwork
-from node.joining.revisions import check_adoption, install_revision, stored_chain
+from node.joining.revisions import check_adoption, check_storage, install_revision, stored_chain
 from node.network_spec import network_file
 from node.network_spec.membership import joined_network, load, sign_terms
 from node.network_spec.network_file import Adoption, Amendment, BootstrapNode, NetworkTerms, VoterSignature
+from node.network_spec.storage_terms import NO_CHOICE, StorageChoice
 from node.network_spec.timeline import calendar_of, era_start
 from node.value_parsers import decode_text
 from pipeline.clock import wall_ms
@@ -40,11 +42,12 @@ _START_AGAIN: Final = "make a new proposal with `lucid-node network upgrade`"
 
 @dataclass(frozen=True, slots=True)
 class UpgradeRequest:
-    """The rules to adopt, their first era unless it is the default, and new bootstrap nodes if any."""
+    """The rules to adopt, their first era unless it is the default, and any new bootstrap nodes or storage terms."""
 
     rules: int = RULES_3
     era: int | None = None
     bootstrap: tuple[BootstrapNode, ...] = ()
+    storage: StorageChoice = NO_CHOICE
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,20 +69,26 @@ def plan_upgrade(home: Home, unlock_identity: Callable[[], KeyPair], request: Up
     """Prepare the founder's revision or a voter's proposal, without changing anything. Raises CommandError."""
     held = _held_terms(home)
     adoptions = _choose_adoptions(home, held, request)
+    storage = _choose_storage(held, request.storage)
     identity = unlock_identity()
     is_founder = identity.public == held.genesis.author and held.amendment is None
     # With --era, the current voters confirm a date for members who have refused or replaced it.
-    if adoptions == held.adoptions and not request.bootstrap and (is_founder or request.era is None):
+    if adoptions == held.adoptions and not (request.bootstrap or storage) and (is_founder or request.era is None):
         return UpgradePlan(held, FetchedNetwork(*load(home.network)))
     if is_founder:
         bootstrap = request.bootstrap or held.bootstrap
-        terms = replace(held, sequence=held.sequence + 1, issued=wall_ms(), bootstrap=bootstrap)
+        terms = replace(
+            held, sequence=held.sequence + 1, issued=wall_ms(), bootstrap=bootstrap, storage=storage or held.storage
+        )
         terms = network_file.with_adoptions(terms, adoptions)
         return UpgradePlan(held, FetchedNetwork(sign_terms(terms, identity), terms))
     if request.rules != RULES_3:
         raise CheckFailedError("only the founder can sign an upgrade to rules 2: leave out --rules")
     amendment = _next_amendment(home, held, _current_voters(home, held, identity))
-    terms = replace(held, amendment=replace(amendment, bootstrap=request.bootstrap or amendment.bootstrap))
+    amendment = replace(
+        amendment, bootstrap=request.bootstrap or amendment.bootstrap, storage=storage or amendment.storage
+    )
+    terms = replace(held, amendment=amendment)
     return _add_signature(home, held, network_file.with_adoptions(terms, adoptions), (), identity)
 
 
@@ -95,6 +104,7 @@ def plan_signature(home: Home, unlock_identity: Callable[[], KeyPair], files: Se
     if any(era_start(terms, era) <= wall_ms() for _, era in {*terms.adoptions} - {*held.adoptions}):
         raise UsageError(f"the date in {files[0]} has passed: {_START_AGAIN}")
     check_adoption(home, held, terms, files[0])
+    check_storage(held, terms, files[0], calendar_of(held).epoch(wall_ms()))
     identity = unlock_identity()
     assert terms.amendment is not None, "_read_proposal has checked it"
     if _current_voters(home, held, identity) != network_file.voters_of(held.genesis, terms.amendment.proof).nodes:
@@ -139,15 +149,30 @@ def _choose_adoptions(home: Home, held: NetworkTerms, request: UpgradeRequest) -
         settled = tuple(adoption for adoption in followed.adoptions if chain.has_passed(followed, adoption.era))
     current = max(settled, default=Adoption(held.genesis.rules, 0))
     if current.rules == request.rules:
-        if (request.era is None and request.bootstrap) or (settled and request.era == current.era):
+        if (request.era is None and (request.bootstrap or request.storage != NO_CHOICE)) or (
+            settled and request.era == current.era
+        ):
             return settled
         since = f"since {format_time(era_start(held, current.era))}" if settled else "from its start"
-        raise CheckFailedError(f"{name} has followed rules {current.rules} {since}: there is nothing to upgrade")
+        raise CheckFailedError(
+            f"{name} has followed rules {current.rules} {since}: there is nothing to upgrade, "
+            "unless you change its storage terms with --copies or --lease"
+        )
     era = _choose_era(request.era, held)
     # Members may rely on an earlier date that was announced for rules 2 alone.
     kept = {rules: at for rules, at in followed.adoptions if rules < request.rules and at != held.rules_3_era}
     pending = range(current.rules + 1, request.rules + 1)
     return (*settled, *(Adoption(rules, min(era, kept.get(rules, era))) for rules in pending))
+
+
+def _choose_storage(held: NetworkTerms, choice: StorageChoice) -> StorageTerms | None:
+    """Return the storage terms to sign, if any. A new lease gives the same notice as new rules."""
+    calendar = calendar_of(held)
+    start = (calendar.era(wall_ms()) + NOTICE_ERAS) * calendar.era_hours
+    storage = choice.apply(held.storage_terms, held.genesis, start)
+    # Stated terms can be signed again, for members who have refused or replaced them.
+    is_needed = choice != NO_CHOICE if held.stated_storage else storage != held.storage_terms
+    return storage if is_needed else None
 
 
 def _choose_era(wanted: int | None, held: NetworkTerms) -> int:

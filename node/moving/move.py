@@ -193,7 +193,7 @@ def _describe_departure(name: str, departure: LeaveResult | None) -> Iterator[st
 
 def _describe_arrival(home: Home, terms: NetworkTerms | None) -> Iterator[str]:
     if terms is not None:
-        yield from describe_joining(terms.genesis.name)
+        yield from describe_joining(terms)
         return
     yield "Without a network, only backups protect your recordings: run `lucid-node backup` afterwards."
     if home.config().timestamps != "on":

@@ -7,6 +7,7 @@ from node.console import format_time
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.network_file import NetworkTerms, PayingTerms, write_file
 from node.network_spec.stage_revisions import describe_stages
+from node.network_spec.storage_terms import describe_storage
 from node.tron.addresses import format_address
 from pipeline.proofs.manifest import Signed
 
@@ -44,6 +45,7 @@ def describe_network(terms: NetworkTerms) -> list[str]:
         ),
         f"rules      {genesis.rules}" + "".join(f", and {rules} from era {era}" for rules, era in terms.adoptions),
         f"admission  2^{genesis.admission_bits} hashes",
+        *describe_storage(terms),
     ]
     optional = {field.name: getattr(timing, field.name) for field in fields(timing) if field.default is None}
     lines += [f"parameter  {name} = {value}" for name, value in optional.items() if value is not None]

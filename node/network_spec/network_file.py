@@ -2,12 +2,12 @@
 
     network ID    H("genesis" ‖ genesis)
     signed body   NetworkTerms { genesis, sequence, issued, bootstrap }, signed by genesis.author
-    amendment     the rules and bootstrap nodes that a quorum of the voters has signed, outside the author's signature
+    amendment     the rules, bootstrap nodes and storage terms that a quorum of the voters has signed
 
 The ID covers only the genesis, so the author can sign new bootstrap addresses under a higher sequence number without
 creating a different network. The file is text, so that it can be read, emailed and shown as a QR code:
 
-    lucid-network 1                    (2 or 3 if the network has or adopts those rules)
+    lucid-network 1                    (2 or 3 if the network has or adopts those rules; 4 with storage terms)
     # comments, regenerated whenever the file is written and ignored when it is read
     base32 (RFC 4648, upper case, no padding) of Signed { body, signature }, 64 characters per line
 
@@ -28,6 +28,7 @@ from consensus.encoding import MalformedError, decode
 from consensus.ids import NO_NETWORK, Millis, Network, NodeId
 from consensus.params import ERA_LOT, RANK_MS_MIN, RULES_1, RULES_2, RULES_3, LeaderRule
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
+from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
@@ -39,7 +40,8 @@ if TYPE_CHECKING:
 
 HEADER: Final = "lucid-network 1"
 HEADER_2: Final = "lucid-network 2"
-_HEADERS: Final = {RULES_1: HEADER, RULES_2: HEADER_2, RULES_3: "lucid-network 3"}
+_WITH_STORAGE: Final = 4
+_HEADERS: Final = {RULES_1: HEADER, RULES_2: HEADER_2, RULES_3: "lucid-network 3", _WITH_STORAGE: "lucid-network 4"}
 _LETTERS: Final = re.compile("[A-Z2-7]+")
 QR_PREFIX: Final = "LUCID-NETWORK:1:"
 """The prefix of the base32 text in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
@@ -49,6 +51,8 @@ FILE_BYTES_MAX: Final = 4 << 20
 """The size limit of a network file from any source. It leaves room for the longest proof in a quoted email."""
 LAST_SEQUENCE: Final = 1 << 32
 """The sequence number at which amendments stop counting. Their epochs still order them."""
+LEASE_DAYS_MIN: Final = 30
+"""The shortest lease outside devnets. A shorter one would not outlast a holiday or the replacement of a disk."""
 SIGNED_DOMAIN: Final = "network"
 AMENDMENT_DOMAIN: Final = "network amendment"
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -144,6 +148,8 @@ class Amendment:
     adoption_3_era: Annotated[int, Between(0, 1 << 32)]
     bootstrap: Annotated[tuple[BootstrapNode, ...], Most(32)]
     """Empty if the author's bootstrap nodes apply."""
+    storage: Annotated[StorageTerms | None, Added()] = None
+    """None if the author's storage terms apply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +185,17 @@ class NetworkTerms:
     amendment: Annotated[Amendment | None, Added()] = field(default=None, kw_only=True)
     signatures: Annotated[tuple[VoterSignature, ...], Most(ERA_LOT), Added()] = field(default=(), kw_only=True)
     """The voters' signatures of the amendment, in order of node ID."""
+    storage: Annotated[StorageTerms | None, Added()] = field(default=None, kw_only=True)
+
+    @property
+    def stated_storage(self) -> StorageTerms | None:
+        """The voters' storage terms, or else the author's. Releases up to 0.4.0 read only files that have neither."""
+        return (self.amendment or self).storage or self.storage
+
+    @property
+    def storage_terms(self) -> StorageTerms:
+        """The number of copies and the lease in force."""
+        return self.stated_storage or ORIGINAL_TERMS
 
     @property
     def rules_2_era(self) -> int | None:
@@ -394,9 +411,9 @@ def combine(files: Sequence[Signed]) -> tuple[Signed, NetworkTerms]:
     return with_amendment(latest, max(terms.values(), key=_amendment_rank))
 
 
-def _revision_rank(terms: NetworkTerms) -> tuple[int, ...]:
+def _revision_rank(terms: NetworkTerms) -> tuple[int, int, int, bytes]:
     """Order the author's revisions. An author who has used a sequence number twice must not cause two dates."""
-    return terms.sequence, terms.adoption_3_era, terms.adoption_era
+    return terms.sequence, terms.adoption_3_era, terms.adoption_era, pack(terms.storage) if terms.storage else b""
 
 
 def _amendment_rank(terms: NetworkTerms) -> tuple[int, int, bytes]:
@@ -412,6 +429,7 @@ def check_terms(terms: NetworkTerms) -> None:
         if part is not None:
             _check_eras(terms.genesis.rules, part.adoption_era, part.adoption_3_era)
             _check_bootstrap(part.bootstrap, terms.genesis.carrier)
+            _check_lease(part.storage or ORIGINAL_TERMS, terms.genesis)
     if bool(terms.amendment) != bool(terms.signatures):
         raise MalformedError("an amendment and the voters' signatures must come together")
     if terms.amendment and terms.rules_3_era is None:
@@ -431,6 +449,15 @@ def _check_eras(first_rules: int, second: int, third: int) -> None:
         raise MalformedError(f"a network that started with rules {first_rules} cannot adopt them")
     if third and first_rules == RULES_1 and not 0 < second <= third:
         raise MalformedError("a network cannot adopt rules 3 before rules 2")
+
+
+def _check_lease(storage: StorageTerms, genesis: Genesis) -> None:
+    if storage.lease_epochs == 0 or storage.lease_start + (storage.lease_epochs or 0) > 1 << 32:
+        raise MalformedError("a lease must last at least one epoch, and end within 2^32 epochs of the genesis")
+    if storage.lease_epochs is None or genesis.mode is Mode.DEVNET:
+        return
+    if storage.lease_epochs * genesis.timing.hour_slots * genesis.timing.slot_s < LEASE_DAYS_MIN * 86_400:
+        raise MalformedError(f"a lease must last at least {LEASE_DAYS_MIN} days, except on a devnet")
 
 
 def _check_bootstrap(nodes: Sequence[BootstrapNode], carrier: Carrier) -> None:
@@ -501,7 +528,8 @@ def write_file(signed: Signed, comments: Sequence[str]) -> str:
     """Return the text of a network file, with the given comment lines."""
     body = b32encode(pack(signed)).decode().rstrip("=")
     lines = [body[at : at + 64] for at in range(0, len(body), 64)]
-    header = _HEADERS[_read(signed.body).newest_rules]
+    terms = _read(signed.body)
+    header = _HEADERS[_WITH_STORAGE if terms.stated_storage else terms.newest_rules]
     return "\n".join([header, *(f"# {comment}" for comment in comments), *lines, ""])
 
 
@@ -514,6 +542,8 @@ def read_file(text: str) -> Signed:
     start = next((at for at, row in enumerate(rows) if row in _HEADERS.values()), None)
     if start is None and has_prefix(QR_PREFIX, text):
         return unpack(Signed, decode_code(QR_PREFIX, text, FILE_BYTES_MAX))
+    if start is None and any(re.fullmatch("lucid-network [0-9]+", row) for row in rows):
+        raise MalformedError("its first line names a version that needs a later release of Lucid")
     if start is None:
         raise MalformedError(f"its first line is not “{'” or “'.join(_HEADERS.values())}”")
     groups = groupby(filter(None, rows[start + 1 :]), key=lambda row: _LETTERS.fullmatch(row) is not None)

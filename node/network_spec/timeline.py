@@ -2,6 +2,7 @@
 
 from consensus.calendar import Timeline
 from consensus.ids import Millis
+from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.replica_protocol.limits import ReplicateLimits
 
@@ -18,7 +19,7 @@ def era_start(terms: NetworkTerms, era: int) -> Millis:
     return calendar.starts(era * calendar.era_hours)
 
 
-def replication_limits(calendar: Timeline, capacity: int) -> ReplicateLimits:
+def replication_limits(calendar: Timeline, capacity: int, storage: StorageTerms = ORIGINAL_TERMS) -> ReplicateLimits:
     """Return the intervals and limits of replication on a timeline, for a node that offers `capacity` bytes."""
     epoch_ms = calendar.epoch_ms
     return ReplicateLimits(
@@ -30,4 +31,5 @@ def replication_limits(calendar: Timeline, capacity: int) -> ReplicateLimits:
         answer_ms=min(ReplicateLimits().answer_ms, epoch_ms // 2),
         jitter_ms=epoch_ms // 3,
         quota_bytes=capacity,
+        initial_terms=storage,
     )

@@ -286,7 +286,13 @@ def _network(
         carrier,
         like.genesis.rules if like else DEFAULT_RULES,
     )
-    terms = NetworkTerms(genesis, 1, now, (BootstrapNode(me, (own_address(server, carrier),)),))
+    terms = NetworkTerms(
+        genesis,
+        1,
+        now,
+        (BootstrapNode(me, (own_address(server, carrier),)),),
+        storage=like.stated_storage if like else None,
+    )
     terms = with_adoptions(terms, like.adoptions if like else ())
     text = write_file(seal_terms(terms, founders[0]), ["a devnet on one machine"])
     durable.create(file, text.encode(), 0o644)

@@ -12,6 +12,7 @@ from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.joining.initialising import InitRequest, init_node
+from node.network_spec.storage_terms import explain_storage, storage_fields
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, unlock
 from node.wallet.vault import Secrets
@@ -33,6 +34,8 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     quota = args.quota_gb
     if network is not None:
         home.check_sockets()
+        for line in explain_storage(network.terms):
+            console.say(line)
         quota = choose_quota(quota, home, console, "your own chunks, and the same amount for ")
     phrase = None if args.insecure_plaintext_keys else new_passphrase(args.passphrase_file, "the key vault")
     secrets = init_node(home, InitRequest(phrase, network, quota, pair))
@@ -44,7 +47,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     if quota is not None:
         console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
     more: dict[str, object] = {"network": network.terms.network if network else None, "quota_gb": quota}
-    more |= show_expected_traffic(network.terms, home, console) if network else {}
+    more |= show_expected_traffic(network.terms, home, console) | storage_fields(network.terms) if network else {}
     if pair is not None:
         _finish_pairing(pair, console)
         more["paired_with"] = pair.offer.origin

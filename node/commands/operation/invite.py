@@ -14,6 +14,7 @@ from node.home.peer_names import ID_DIGITS
 from node.joining.inviting import create_invitation
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
+from node.network_spec.storage_terms import explain_storage, storage_fields
 
 _LIFETIME: Final = "It works while any of them is running, until 14 days after that node rotates its onion address."
 
@@ -43,6 +44,10 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("It names only this node, which must be running when the invitation is used.")
         console.say("It works until 14 days after this node rotates its onion address.")
     console.say("Anyone who has it can join. It does not make them a voter.")
+    for line in explain_storage(terms):
+        console.say(line)
+    if terms.stated_storage:
+        console.say("The new member needs a release later than 0.4.0.")
     if status is None:
         console.say("This node is not running: start it with `lucid-node run`.")
     console.result(
@@ -53,6 +58,7 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
             "addresses": [format_multiaddr(address) for address in invitation.addresses],
             "members": list(others),
             "running": status is not None,
+            **storage_fields(terms),
         }
     )
     return DONE

@@ -37,6 +37,7 @@ from node.network_spec.description import describe_network
 from node.network_spec.membership import current_payouts, joined_network, load
 from node.network_spec.network_file import Carrier, Mode, NetworkTerms, newer, qr_text, stages_of
 from node.network_spec.stage_revisions import ledger_spans
+from node.network_spec.storage_terms import StorageChoice, storage_fields
 from node.tron.addresses import format_address
 from node.wallet.passphrases import public_node_id, unlock
 from pipeline.proofs.manifest import Signed
@@ -66,6 +67,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
         admission_bits=args.admission_bits,
         rules=args.rules,
         bootstrap=upgrade.parse_bootstrap(args.bootstrap or (), NodeId(identity.public)),
+        storage=StorageChoice(args.copies, args.lease),
     )
     network = create_network(home, identity, request)
     out = Path(args.out or f"{args.name}.network")
@@ -90,7 +92,7 @@ def _join_created(network: FetchedNetwork, replicas_gb: int | None, home: Home, 
         if replicas_gb is None and home.is_unset("replicas_gb"):
             replicas_gb = default_offer_gb(home)
         check_can_join(home, network.terms)
-        for line in describe_joining(network.terms.genesis.name):
+        for line in describe_joining(network.terms):
             console.say(line)
         join_network(home, network, replicas_gb, provisional=True)
     except CommandError as error:
@@ -159,7 +161,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     if not needs_move(home, terms):
         check_can_join(home, terms)  # before the questions
-    changes = describe_joining(terms.genesis.name)
+    changes = describe_joining(terms)
     if not confirm_irreversible(
         console, changes, "Join?", "nothing was changed", yes=args.yes or not home.store.exists()
     ):
@@ -266,7 +268,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }
-    console.result(timing | result | more)
+    console.result(timing | result | storage_fields(terms) | more)
 
 
 def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
@@ -288,7 +290,9 @@ def define_network(parser: CommandParser) -> None:
     parser.add_command("show", "verify a network file and print its contents", _define_show)
     parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
     parser.add_command("update", "install a newer revision of the joined network's file", _define_update)
-    parser.add_command("upgrade", "adopt newer consensus rules, as the founder or a voter", upgrade.define_upgrade)
+    parser.add_command(
+        "upgrade", "adopt newer rules or storage terms, as the founder or a voter", upgrade.define_upgrade
+    )
     voters.add_commands(parser)
 
 
@@ -309,7 +313,7 @@ def _define_create(parser: CommandParser) -> None:
         logged(create),
         "Writes the signed network file, and joins the network unless this node belongs to another. A mainnet is for "
         "real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few "
-        "seconds.",
+        "seconds. Members with release 0.4.0 can join only if you pass --copies 3 --lease none.",
         examples=["lucid-node network create club --mode mainnet"],
     )
     parser.add_argument(
@@ -359,6 +363,8 @@ def _define_create(parser: CommandParser) -> None:
         action="append",
         help=f"set a consensus parameter, such as slot_s=60; can be repeated. NAME is {', '.join(parameters.NAMES)}",
     )
+    upgrade.add_storage_options(parser, "5; 3 under rules 1 and 2", "2y; none under rules 1 and 2")
+    parser.keep_abbreviations("--leader-rule")
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME.network)")
     _add_replicas_option(parser)
     parser.add_argument("--no-join", action="store_true", help="only write the network file")

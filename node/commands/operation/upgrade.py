@@ -1,10 +1,12 @@
-"""The `network upgrade` command: adopt newer consensus rules, as the founder or as one of the voters."""
+"""The `network upgrade` command: adopt newer consensus rules or other storage terms, as the founder or a voter."""
 
 import argparse
 from collections.abc import Sequence
 
 from consensus.ids import NodeId
 from consensus.params import RULES_2, RULES_3
+from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from node import value_parsers
 from node.commands.confirming import add_yes
 from node.commands.following import follow_revision
@@ -15,6 +17,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.joining.upgrading import UpgradePlan, UpgradeRequest, apply_upgrade, plan_signature, plan_upgrade
 from node.network_spec.network_file import BootstrapNode, NetworkTerms
+from node.network_spec.storage_terms import NO_CHOICE, StorageChoice, describe_storage, explain_storage, storage_fields
 from node.network_spec.timeline import era_start
 from node.wallet.passphrases import unlock
 
@@ -51,17 +54,19 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
             "rules": terms.newest_rules,
             "installed": not plan.missing,
             "signers": terms.signers,
+            **storage_fields(terms),
         }
     )
     return DONE
 
 
 def _plan(args: argparse.Namespace, home: Home) -> UpgradePlan:
+    storage = StorageChoice(args.copies, args.lease)
     if not args.sign:
-        request = UpgradeRequest(args.rules or RULES_3, args.era, parse_bootstrap(args.bootstrap or (), None))
+        request = UpgradeRequest(args.rules or RULES_3, args.era, parse_bootstrap(args.bootstrap or (), None), storage)
         return plan_upgrade(home, lambda: unlock(home, args.passphrase_file).identity, request)
-    if args.rules or args.era is not None or args.bootstrap:
-        raise UsageError("--sign cannot change a proposal: leave out --rules, --era and --bootstrap")
+    if args.rules or args.era is not None or args.bootstrap or storage != NO_CHOICE:
+        raise UsageError("--sign cannot change a proposal: leave out --rules, --era, --bootstrap, --copies and --lease")
     return plan_signature(home, lambda: unlock(home, args.passphrase_file).identity, args.sign)
 
 
@@ -72,6 +77,13 @@ def _describe_changes(plan: UpgradePlan, console: Console) -> None:
     if terms.bootstrap_nodes != plan.held.bootstrap_nodes:
         for bootstrap in terms.bootstrap_nodes:
             console.warn(f"bootstrap node {bootstrap.node.hex()} at {', '.join(bootstrap.addresses)}")
+    if terms.storage_terms != plan.held.storage_terms:
+        for line in describe_storage(terms):
+            console.warn(line)
+        console.warn(
+            "warning: each member applies these terms once it has installed the new network file, "
+            "which release 0.4.0 and earlier cannot read"
+        )
     if terms.adoptions != plan.held.adoptions:
         console.warn(
             "warning: from that date, nodes that have not installed both this release and the new network file "
@@ -97,10 +109,29 @@ def parse_bootstrap(texts: Sequence[str], default: NodeId | None) -> tuple[Boots
 
 
 def announce_adoption(held: NetworkTerms, terms: NetworkTerms, console: Console) -> None:
-    """If an installed revision sets a new date for the rules, print it."""
+    """If an installed revision sets a new date for the rules or new storage terms, print them."""
+    if terms.storage_terms != held.storage_terms:
+        for line in explain_storage(terms):
+            console.say(line)
     if terms.adoption is not None and terms.adoptions != held.adoptions:
         rules, era = terms.adoption
         console.say(f"This node follows rules {rules} from {format_time(era_start(terms, era))}.")
+
+
+def add_storage_options(parser: CommandParser, default_copies: str, default_lease: str) -> None:
+    """Add --copies and --lease, with the words that describe their defaults."""
+    parser.add_argument(
+        "--copies",
+        metavar="N",
+        type=lambda text: value_parsers.integer(text, REPLICAS, COPIES_MAX, "a number of copies"),
+        help=f"how many members store each chunk, from {REPLICAS} to {COPIES_MAX} (default: {default_copies})",
+    )
+    parser.add_argument(
+        "--lease",
+        metavar="DURATION",
+        type=value_parsers.lease,
+        help=f"how long an absent owner's replicas are kept, such as 2y, 180d or none (default: {default_lease})",
+    )
 
 
 def define_upgrade(parser: CommandParser) -> None:
@@ -110,7 +141,11 @@ def define_upgrade(parser: CommandParser) -> None:
         "The founder signs alone. On any other voter, this writes a proposal that the voters pass on and sign until "
         "they are a quorum. Every member must install the result with `lucid-node network update FILE` before it takes "
         "effect. Existing proofs stay valid.",
-        examples=["lucid-node network upgrade", "lucid-node network upgrade --sign club.proposal"],
+        examples=[
+            "lucid-node network upgrade",
+            "lucid-node network upgrade --copies 5 --lease 2y",
+            "lucid-node network upgrade --sign club.proposal",
+        ],
     )
     parser.add_argument(
         "--sign",
@@ -141,4 +176,5 @@ def define_upgrade(parser: CommandParser) -> None:
     parser.add_argument(
         "--out", metavar="FILE", help="the file to write (default: NAME-SEQUENCE.network for the founder)"
     )
+    add_storage_options(parser, "unchanged", "unchanged")
     add_yes(parser)
