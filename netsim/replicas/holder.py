@@ -21,7 +21,15 @@ from consensus.replicas.deposits import CHALLENGED, Segment, prove_segments
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay import machine
-from node.overlay.replica_protocol.host_messages import Discard, Discarded, Fetched, ReadSegments, SegmentsRead
+from node.overlay.download_schedule import AuditDownload, DownloadOutcome, DownloadSchedule
+from node.overlay.replica_protocol.host_messages import (
+    Challenged,
+    Discard,
+    Discarded,
+    Fetched,
+    ReadSegments,
+    SegmentsRead,
+)
 from node.overlay.replicas.custody import ReplicateLimits, Signs
 from node.overlay.replicas.replicate import Replicator
 
@@ -107,6 +115,14 @@ def replica(chunk: Digest, j: int) -> bytes:
     return blake3(b"replica" + chunk + bytes((j,))).digest()
 
 
+def _download(disk: Disk | None, root: Digest) -> DownloadOutcome:
+    if disk is None:
+        return DownloadOutcome.TIMED_OUT
+    if (data := disk.served(root)) is None:
+        return DownloadOutcome.REFUSED
+    return DownloadOutcome.INTACT if segment_root(data) == root else DownloadOutcome.CORRUPT
+
+
 class SimulatedStorageNode:
     """The replication state machine together with its simulated host."""
 
@@ -120,12 +136,17 @@ class SimulatedStorageNode:
         seed_at: Callable[[int], Digest | None],
         disk: Disk,
         records: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes],
+        disk_of: Callable[[NodeId], Disk | None] | None = None,
+        chunk_bytes: int = 0,
     ) -> None:
+        """`disk_of` returns another node's disk if it is reachable, and enables download audits of `chunk_bytes`."""
+        self._disk_of = disk_of
         kept = [(key, value) for (_, key), value in records.items()]
         self.disk = disk
         self.part = Replicator(
             me, NO_NETWORK, rng, limits, pen, verify, seed_at, count(1).__next__, kept, has_room=self._has_room
         )
+        self._audits = DownloadSchedule(me, self.part.inventory, lambda _deposit: chunk_bytes)
 
     def _has_room(self, _size: int) -> bool:
         return not self.disk.is_missing
@@ -158,7 +179,7 @@ class SimulatedStorageNode:
     def _ordered(self, now: Millis, call: int, order: Any) -> list[machine.Action]:
         match order:
             case Strike(epoch, seed):
-                return self.part.on_seed(now, epoch, seed)
+                return self.part.on_seed(now, epoch, seed) + self._audit_downloads(now)
             case Enter(era, registry):
                 return self.part.on_registry(now, era, registry)
             case Arrive(ref, data) if data is None or self.disk.is_missing:
@@ -170,6 +191,18 @@ class SimulatedStorageNode:
             case _:
                 return self.part.on_command(now, call, order)
 
+    def _audit_downloads(self, now: Millis) -> list[machine.Action]:
+        """Make an epoch's download audits, which take no time here."""
+        if self._disk_of is None:
+            return []
+        actions: list[machine.Action] = []
+        for step in self._audits.run_epoch():
+            if isinstance(step, AuditDownload):
+                self._audits.report(_download(self._disk_of(step.holder), step.root))
+            else:
+                actions += self.part.on_command(now, 0, step)
+        return actions
+
     def _hosted(self, now: Millis, actions: list[machine.Action]) -> list[machine.Action]:
         """Serve the disk reads and discards among the actions, and return the remaining actions."""
         left: list[machine.Action] = []
@@ -179,6 +212,8 @@ class SimulatedStorageNode:
                 if type(fact) is ReadSegments:
                     left += self._hosted(now, self.part.on_command(now, 0, self._read(now, fact)))
                     continue
+                if type(fact) is Challenged and self._disk_of is not None:
+                    self._audits.on_challenged(fact)
                 if type(fact) is Discard:
                     self.disk.pop(fact.root, None)
                     left += self.part.on_command(now, 0, Discarded(*fact))

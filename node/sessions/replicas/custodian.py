@@ -3,8 +3,10 @@
     state machine ── Fetch, Serve, ReadSegments, Discard ──→ custodian ── results ──→ state machine
 
 A replica is served to a peer that the state machine has authorised (`Serve`, until it expires), and at any time to the
-chunk's owner, who may have lost everything else. An index page is served to any node that knows its root, as the
-owner's other devices do. See docs/internals/protocol.md §4 and node/overlay/replicas/custody.
+chunk's owner, who may have lost everything else, and to its other holders, who audit it. An index page is served to any
+node that knows its root, as the owner's other devices do.
+
+See docs/internals/protocol.md §4 and node/overlay/replicas/custody.
 """
 
 from collections.abc import Awaitable, Callable
@@ -175,7 +177,8 @@ class Custodian:
             return None
         if is_page(deposit.owner, chunk):
             return self._own_page(chunk, root) or self._open_stored(root)
-        return self._open_stored(root) if deposit.owner == peer else None
+        is_member = deposit.owner == peer or self._inventory.replica_of(chunk, peer) is not None
+        return self._open_stored(root) if is_member else None
 
     def _open_stored(self, root: Digest) -> Readable | None:
         try:
