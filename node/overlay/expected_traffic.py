@@ -14,7 +14,6 @@ from consensus.ids import Digest
 from consensus.merkle import SEGMENT
 from consensus.params import WITNESSES
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
-from consensus.replicas.placement import REPLICAS
 from node.overlay.consensus import witness_frames as witness
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.limits import ReplicateLimits
@@ -90,12 +89,13 @@ def audit_traffic(
 ) -> AuditTraffic:
     """Return the audit traffic of each of `nodes` alike nodes that hold `replicas` and receive `arriving` per epoch."""
     others = max(0, nodes - 1)
-    peers = min(others, REPLICAS * replicas)
+    copies = limits.initial_terms.copies
+    peers = min(others, copies * replicas)
     share = sampling.segments_per_holder(limits, peers)
     turns = min(peers / limits.challenge_hours, sampling.holders_per_epoch(limits, peers))
     return AuditTraffic(
         turns * share * challenge_bytes(size),
-        arriving * min(others, REPLICAS) * challenge_bytes(size),
+        arriving * min(others, copies) * challenge_bytes(size),
         limits.download_bytes if peers else 0,
         min(WITNESSES, others) * _witness_bytes(replicas, size),
     )

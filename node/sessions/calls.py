@@ -30,7 +30,9 @@ class ReplicationSummary(TypedDict):
     chunks_owed: Annotated[int, "Under-replicated chunks."]
     replicas_owed: Annotated[int, "Replicas that still have to be placed."]
     owed_since: Annotated[Time, "The start of the oldest under-replicated session, or 0."]
-    copies_wanted: Annotated[int, "The copies that make a session replicated: one per other storage node, from 1 to 3."]
+    copies_wanted: Annotated[
+        int, "The copies that make a session replicated: the network's, or one per other storage node."
+    ]
 
 
 class IndexSummary(TypedDict):

@@ -17,7 +17,7 @@ from consensus.calendar import Timeline
 from consensus.encoding import encode
 from consensus.ids import Digest, NodeId
 from consensus.replicas.deposits import replica_key
-from consensus.replicas.placement import REPLICAS, REVEALED
+from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED
 from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replica_protocol.host_messages import Place, Untimely, WithdrawChunk
@@ -285,7 +285,7 @@ class Catalog:
         deposit = self._inventory.deposit(name)
         if deposit is None or not self._inventory.copies(name):
             return None
-        holders = tuple(PageHolder(node, j) for node, j in self._inventory.recorded_holders(name))
+        holders = tuple(PageHolder(node, j) for node, j in self._inventory.recorded_holders(name)[:MEMBERS_MAX])
         where = (deposit.size, deposit.opened, deposit.seed, deposit.roots)
         replaces = tuple(older for older in self._pages[name].replaces if older in self._pages)
         return PagePointer(self._me, name, *where, holders, replaces)
@@ -305,6 +305,6 @@ class Catalog:
     def _is_as_safe(self, name: Digest, older: Digest) -> bool:
         new = self._inventory.holders(name)
         old = self._inventory.holders(older)
-        if self._inventory.is_placing(name) or len(new) < max(1, min(REPLICAS, len(old))):
+        if self._inventory.is_placing(name) or len(new) < max(1, min(self._inventory.terms.copies, len(old))):
             return False
         return any(map(self._is_current, new)) or not any(map(self._is_current, old))

@@ -6,7 +6,6 @@ import trio
 
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
-from consensus.replicas.placement import REPLICAS
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.deletions.queries import LEAVING
 from node.sessions.index.catalog import Catalog
@@ -32,7 +31,7 @@ async def retire_metadata_archives(
     they were deleted.
     """
     filed = library.store.peek(DOSSIERS, (session,))
-    needed = max(1, *(min(REPLICAS, inventory.copies(file) or 0) for file in older))
+    needed = max(1, *(min(inventory.terms.copies, inventory.copies(file) or 0) for file in older))
     if filed is None or copies < needed or not catalog.is_safe():
         return False
     current = unpack(Placement, filed)

@@ -18,6 +18,7 @@ from consensus.ids import Digest, SessionId
 from consensus.records import Between, Most, Size, unpack
 from consensus.replicas.deposits import REPLICA_BYTES_MAX
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from node.overlay.replica_protocol.host_messages import Place
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
@@ -61,9 +62,9 @@ class Placement:
 
 
 class CopiesWanted(NamedTuple):
-    """The number of copies that make a session replicated: one on each other storage node, at least 1 and at most R.
+    """The number of copies that make a session replicated: the network's, or one on each other storage node.
 
-    It decides only what is reported. Placement always seeks R copies, and no deletion depends on it.
+    It decides only what is reported. Placement seeks at least R copies, and no deletion depends on it.
     """
 
     copies: int = REPLICAS
@@ -74,7 +75,7 @@ class CopiesWanted(NamedTuple):
 def read_copies_wanted(get: Callable[[str, Key], bytes | None]) -> CopiesWanted:
     """Return the number of copies that the daemon last wanted, or R if it has stored none."""
     match read_fields(get(STANDING, WANTED)):
-        case [int(copies), bool(is_counted)] if 1 <= copies <= REPLICAS:
+        case [int(copies), bool(is_counted)] if 1 <= copies <= COPIES_MAX:
             return CopiesWanted(copies, is_counted)
         case _:
             return CopiesWanted()

@@ -1,4 +1,4 @@
-"""Placement of every local sealed chunk on R storage nodes, and tracking of its progress.
+"""Placement of every local sealed chunk on storage nodes, and tracking of its progress.
 
     sealed chunk ── roots of its R replicas ──→ stored placement ── seed (placement_seed) ── Place ──→ state machine
     Untimely (no node accepted it in time) ──→ the placement restarts from the current slot
@@ -21,7 +21,7 @@ from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from consensus.replicas.deposits import replica_key
-from consensus.replicas.placement import PLACING_EPOCHS, REPLICAS, REVEALED, SKEW_EPOCHS
+from consensus.replicas.placement import PLACING_EPOCHS, REVEALED, SKEW_EPOCHS
 from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replica_protocol.host_messages import Untimely
@@ -155,15 +155,15 @@ class Replication:
         return None if placement is None or not placement.has_seed else placement
 
     def copies(self, chunk: Digest) -> int:
-        """Return the number of storage nodes that count for a chunk, at most R."""
-        return min(REPLICAS, self._inventory.copies(chunk) or 0)
+        """Return the number of storage nodes that count for a chunk, at most the network's number of copies."""
+        return min(self._inventory.terms.copies, self._inventory.copies(chunk) or 0)
 
     def copies_wanted(self) -> int:
-        """Return the number of copies that make a session replicated: one on each other storage node, at most R.
+        """Return the number of copies that make a session replicated: the network's, or as many as members allow.
 
         While no other storage node is known, as at startup or after a long absence, the last number applies.
         """
-        self._copies_wanted = min(REPLICAS, self._inventory.count_storage_nodes()) or self._copies_wanted
+        self._copies_wanted = self._inventory.copies_possible() or self._copies_wanted
         return self._copies_wanted
 
     def _on_untimely(self, fact: Untimely) -> None:

@@ -44,7 +44,7 @@ ROUTINE_BATCHES: Final = 8
 REST_EPOCHS: Final = 24
 """The pause between two routine passes."""
 GATHER_S: Final = 1.0
-"""The time for which changes accumulate before they are counted; a chunk gets its three replicas one by one."""
+"""The time for which changes accumulate before they are counted; a chunk gets its replicas one by one."""
 FRESH: Final = 256
 """Up to this many changed sessions are counted before `totals` returns."""
 LONG_HEADS = 1000

@@ -14,7 +14,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest, NodeId
 from consensus.replicas.deposits import replica_key
-from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from node.net.swarm import Swarm
 from node.net.transfer import BATCH_REPLICAS, Replica, fetch_batch
 from node.sessions.replicas.placement import Placement
@@ -52,8 +52,8 @@ class BatchDownload:
     _failed: set[NodeId] = field(default_factory=set)
 
     async def run(self, files: Sequence[SmallFile], at_once: int) -> None:
-        """Ask up to three storage nodes for each file. Exceptions from `_on_batch` propagate in a group."""
-        for _ in range(REPLICAS):
+        """Ask each file's storage nodes in turn. Exceptions from `_on_batch` propagate in a group."""
+        for _ in range(COPIES_MAX):
             batches = self._batches(files)
             async with trio.open_nursery() as nursery:
                 for _ in range(at_once):
