@@ -336,7 +336,11 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             "`liars` per cent fake replicas",
             367 * 24 * 60,
             {
+                "copies": 5,
                 "departures": 20,
+                "replace_d": 0,
+                "shocks": 0,
+                "shock_share": 10,
                 "repair_h": 24,
                 "challenge_h": 0,
                 "chunks": 100,

@@ -4,18 +4,15 @@ A limit on a rate holds only if the samples rule out a worse rate. If they allow
 """
 
 from collections.abc import Mapping, Sequence
-from math import hypot
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from netsim.catalogue import named
 from netsim.peers.desktops import FOUND_LEAST
-from netsim.replicas.census import poisson_bounds
+from netsim.replicas.loss_estimate import weigh_loss
 from netsim.results.significance import LEVEL, at_least, describe_share, trials_needed
 from netsim.results.verdict import HELD, INCONCLUSIVE, MEASURED, NOT_JUDGED, VIOLATED, RateFinding
 
 Runs: TypeAlias = Sequence[Mapping[str, Any]]
-REPAIRS_NEEDED: Final = 30
-"""The number of repairs from which their times say enough about the loss rate."""
 
 
 def _at_least(what: str, hits: int, trials: int, least: float, option: str) -> RateFinding:
@@ -78,32 +75,7 @@ def of_agreement(runs: Runs) -> list[RateFinding]:
 
 def of_durability(runs: Runs) -> list[RateFinding]:
     """Weigh the loss rate by the counted losses, the time spent on a single copy and the repair times."""
-    years = _total(runs, "chunk_years")
-    if not years:
-        return []
-    target = runs[0]["options"]["target_ppm"] / 1e6
-    low, counted_high = (bound / years for bound in poisson_bounds(_total(runs, "lost")))
-    high = counted_high
-    sentence = f"lost chunks per chunk-year: {low:.2g} to {high:.2g} by count"
-    if all(run.get("lost_a_year_expected") is not None for run in runs):
-        expected = sum(run["lost_a_year_expected"] * run["chunk_years"] for run in runs) / years
-        margin = 2 * hypot(*(run["lost_a_year_expected_error"] * run["chunk_years"] for run in runs)) / years
-        sentence += f", {max(0.0, expected - margin):.2g} to {expected + margin:.2g} by time on a single copy"
-        by_repairs = sum(run.get("lost_a_year_closed_form", 0) * run["chunk_years"] for run in runs) / years
-        # The estimate covers only departures, so it counts only if no more chunks were lost than it explains.
-        if _total(runs, "repairs") >= REPAIRS_NEEDED and low <= expected + margin:
-            high = min(counted_high, max(expected + margin, by_repairs))
-            sentence += f", {by_repairs:.2g} by repair time"
-        low = max(low, expected - margin)
-    if not target:
-        return [RateFinding(HELD, f"{sentence} (95 % bounds); no target is set")]
-    sentence += f" (95 % bounds); the target is {target:g}"
-    if low > target:
-        return [RateFinding(VIOLATED, sentence)]
-    if high <= target:
-        return [RateFinding(HELD, sentence)]
-    fix = "raise --minutes, chunks or --seeds, or check only the other invariants with --option target_ppm=0"
-    return [RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: {fix}")]
+    return [weigh_loss(runs)]
 
 
 def of_skipped_faults(runs: Runs) -> list[RateFinding]:

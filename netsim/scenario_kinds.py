@@ -184,17 +184,18 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
             (
                 "gossip, Kademlia and the peer directory: nodes are given the registry at each new era",
-                "correlated failures, such as the loss of a data centre, an operator or a country",
+                "failures that single out the holders of a chunk: `shocks` destroy nodes at random",
             ),
             (
-                "a surviving chunk is back at three copies within the repair time plus a day",
-                "the loss rate is significantly below `target_ppm`, by count or by the time spent on a single copy",
+                "a surviving chunk has all its copies again within the repair time plus a day",
+                "the loss rate is significantly below `target_ppm`, by count, by time on a single copy or by formula",
                 "no honest storage node accepts a false response or signs for other bytes than were placed",
             ),
         ),
         {
             "lost": Metric("Lost", "chunks"),
-            "lost_a_year_expected": Metric("Expected loss", "chunks per million and year", 1e6),
+            "lost_a_year_closed_form": Metric("Expected loss", "chunks per million and year", 1e6),
+            "sessions_lost_a_year_closed_form": Metric("One-hour sessions hit", "per million and year", 1e6),
             "readable_share": Metric("Surviving chunks readable", "% of the time", 100),
             "repair_h.mean": Metric("Repair time, mean", "hours"),
             "copies_made": Metric("Copies made after placement", "copies"),

@@ -91,16 +91,20 @@ def of_gossip_attack(stage: GossipAttackStage, recipe: Recipe) -> RunSubject:
 def of_durability(stage: DurabilityStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a durability simulation. Without any other source of damage, it is the departures."""
     world, census = stage.world, stage.measures
-    options = dict(recipe.options)
+    options = recipe.option_values()
     counters = {
         "liars": SHOWN,
         "withholders": SERVED,
         "away": "crashes",
         "disks": "disks lost",
         "rot": "replicas damaged",
+        "shocks": "shocks",
     }
     events = _faults(world, recipe.plan.faults)
-    events |= {name: world.counts[name] for option, name in counters.items() if options[option]}
+    events |= {name: world.counts[name] for option, name in counters.items() if options.get(option)}
+    if options["target_ppm"] and census.departed:
+        # These are too rare for most runs. The formula covers them, with the repair time of departures.
+        events = {name: count for name, count in events.items() if count or name not in {"disks lost", "shocks"}}
     if options["departures"] or not events:
         events["departures"] = census.departed
     if any(isinstance(fault, RottenDisk) for fault in recipe.plan.faults):

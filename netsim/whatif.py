@@ -3,7 +3,7 @@
     TOML ──→ description ──→ four scenarios with several seeds each ──→ estimates with confidence intervals
 
 This module simulates nothing itself. It runs durability, agree-churn, churn and poot-baseline with suitable options and
-combines their measurements. Values that no simulation covers (session traffic, other replica counts, block payloads)
+combines their measurements. Values that no simulation covers (session traffic, rare losses, block payloads)
 are calculated from those measurements and from netsim.blocks, and audit traffic by the daemon's own estimate. Each
 estimate states its source.
 """
@@ -19,16 +19,29 @@ from consensus.merkle import SEGMENT
 from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX, StorageTerms
 from netsim import network_rules
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
+from netsim.catalogue import named
 from netsim.consensus.checks import LAG_EPOCHS
-from netsim.replicas.census import YEAR_MS, poisson_bounds
-from netsim.replicas.population import lifetime_ms
+from netsim.replicas.census import poisson_bounds
+from netsim.replicas.loss import (
+    ACCURACY,
+    SESSION_CHUNKS,
+    YEAR_MS,
+    Hazard,
+    LossModel,
+    YearlyLoss,
+    yearly_loss,
+    yearly_rate,
+)
+from netsim.replicas.population import DAY_MS
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
 from node.exits import UsageError
 from node.files.input_files import read_input
+from node.network_spec.membership import load
 from node.network_spec.parameters import DEFAULT_RULES, NAMES, PARAMETERS, differences, fitted, resolve
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
@@ -38,11 +51,11 @@ YEAR_S: Final = 365 * 86_400
 HOUR_S: Final = 3_600
 DURABLE: Final = 1e-3
 """The acceptable number of lost chunks per chunk-year."""
+TOO_LOSSY: Final = f"above the target of {DURABLE:g}"
 ANSWER_S: Final = ReplicateLimits().answer_ms / 1_000
 DIAL_S: Final = 45
 """The time that a first contact over Tor can take."""
-HOLDERS_LEAST: Final = 2 * REPLICAS
-"""The fewest storage nodes of the durability simulation. It needs spare ones to measure the repair time."""
+DEFAULT_COPIES: Final = named("durability").options["copies"]
 EPOCH_LEAST_MS: Final = HOUR_MS // 4
 """The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
@@ -54,6 +67,13 @@ class FieldRange(NamedTuple):
     low: int
     high: int
     means: str
+    has_decimals: bool = False
+
+    def complaint(self, value: Any) -> str:
+        """Return why a value is invalid, or an empty string."""
+        types, kind = ((int, float), "number") if self.has_decimals else ((int,), "whole number")
+        is_valid = type(value) in types and self.low <= value <= self.high
+        return "" if is_valid else f"must be a {kind} from {self.low:,} to {self.high:,} ({self.means})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,25 +81,39 @@ class NetworkDescription:
     """An operator's description of a network."""
 
     nodes: Annotated[int, FieldRange(2, 100_000, "number of registered nodes")] = 100
-    availability: Annotated[int, FieldRange(50, 100, "percentage of the time that a node is online")] = 95
-    departure: Annotated[int, FieldRange(0, 90, "percentage of nodes that leave permanently each month")] = 20
+    availability: Annotated[
+        float, FieldRange(50, 100, "percentage of the time that a node is online", has_decimals=True)
+    ] = 95
+    departure: Annotated[
+        float, FieldRange(0, 90, "percentage of nodes that leave permanently each month", has_decimals=True)
+    ] = 20
+    replace_days: Annotated[
+        float, FieldRange(0, 3_650, "days until a node that left is replaced", has_decimals=True)
+    ] = 0
+    shocks: Annotated[
+        float, FieldRange(0, 365, "events per year that destroy many nodes at once", has_decimals=True)
+    ] = 0
+    shock_share: Annotated[int, FieldRange(1, 100, "percentage of nodes that such an event destroys")] = 10
     disk_gb: Annotated[int, FieldRange(1, 100_000, "median disk space that a node offers, in GB")] = 100
     bandwidth_kb_s: Annotated[int, FieldRange(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 300
     line_kb_s: Annotated[
         int, FieldRange(1, 1_000_000, "bandwidth per node and direction that Lucid may use for all transfers, in kB/s")
     ] = 500
     latency_ms: Annotated[int, FieldRange(1, 60_000, "median one-way latency between two nodes, in ms")] = 250
-    replicas: Annotated[int, FieldRange(2, 6, "copies of each chunk; Lucid itself always stores three")] = REPLICAS
+    replicas: Annotated[
+        int, FieldRange(2, COPIES_MAX, "copies of each chunk; a real network asks for at least three")
+    ] = DEFAULT_COPIES
     repair_hours: Annotated[int, FieldRange(2, 720, "hours without a response before a storage node is replaced")] = 24
     challenge_hours: Annotated[
         int, FieldRange(1, 360, "hours between challenges of a storage node, at most half of repair_hours")
     ] = ReplicateLimits().challenge_hours
     disk_failure: Annotated[
-        int, FieldRange(0, 90, "percentage of disks that fail each year while their node keeps running")
+        float,
+        FieldRange(0, 90, "percentage of disks that fail each year while their node keeps running", has_decimals=True),
     ] = 2
     slot_s: Annotated[int, "slot length in seconds"] = MAINNET.slot_ms // 1_000
     slot_timeout_ms: Annotated[int, PARAMETERS["rank_ms"]] = MAINNET.rank_ms
-    sessions: Annotated[int, FieldRange(1, 10_000, "sessions closed per hour and 100 nodes")] = 10
+    sessions: Annotated[float, FieldRange(1, 10_000, "sessions closed per hour and 100 nodes", has_decimals=True)] = 10
     session_mb: Annotated[int, FieldRange(1, 100_000, "mean session size in MB")] = 60
     kept_days: Annotated[int, FieldRange(1, 3_650, "retention period of a session, in days")] = 90
     leader_rule: Annotated[str, "sortition, rank or bands"] = "sortition"
@@ -106,6 +140,21 @@ class NetworkDescription:
     def copies(self) -> int:
         """The copies of each chunk. A small network has only as many as the owner has other members."""
         return min(self.replicas, self.nodes - 1)
+
+    @property
+    def simulated_copies(self) -> int:
+        """The copies in the durability simulation, whose replication code always asks for at least three."""
+        return max(REPLICAS, self.copies)
+
+    @property
+    def holders_least(self) -> int:
+        """The fewest storage nodes of the durability simulation. It needs spare ones to measure the repair time."""
+        return 2 * self.simulated_copies
+
+    @property
+    def is_loss_simulated(self) -> bool:
+        """Whether the losses in the durability simulation apply to this network."""
+        return self.copies == self.simulated_copies and self.nodes >= self.holders_least
 
     @property
     def stored_gb(self) -> float:
@@ -176,16 +225,16 @@ def read(path: Path) -> NetworkDescription:
     settings = _take_parameters(table, wrong)
     for key, value in table.items():
         span = spans.get(key)
-        if isinstance(span, FieldRange) and not (type(value) is int and span.low <= value <= span.high):
-            wrong.append(
-                f"{key} is {value!r}: must be a whole number from {span.low:,} to {span.high:,} ({span.means})"
-            )
+        if isinstance(span, FieldRange) and (complaint := span.complaint(value)):
+            wrong.append(f"{key} is {value!r}: {complaint}")
     if not isinstance(file, str):
         wrong.append(f"network is {file!r}: must be the name of a file")
     if wrong:
         raise UnknownScenarioError(f"{path}: {'; '.join(wrong)}")
     network = NetworkDescription(**table | {"network": file and str(path.parent / file)})
     network = _with_parameters(network, settings, path)
+    if file and "replicas" not in table:
+        network = replace(network, replicas=load(Path(network.network))[1].storage_terms.copies)
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:
@@ -233,10 +282,14 @@ def deviations(network: NetworkDescription) -> list[str]:
             f"durability uses mainnet's epoch length: with epochs of {epoch / 1000:g} s, "
             "simulating three months would take days"
         )
-    if network.nodes < HOLDERS_LEAST:
+    if not network.is_loss_simulated:
         notes.append(
-            f"durability uses {HOLDERS_LEAST} storage nodes: it assumes that a member who leaves is replaced at once, "
-            "and losses are higher until you have invited a new one"
+            f"durability measures the repair time with {network.simulated_copies} copies and spare nodes: "
+            "the loss of the described network is calculated by formula only"
+        )
+    if network.nodes < network.holders_least and not network.replace_days:
+        notes.append(
+            "a member who leaves is assumed to be replaced at once: set replace_days, which can raise the loss"
         )
     return notes
 
@@ -245,15 +298,15 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """Return the simulations to run, with node counts limited by WHOLE unless `whole` is set."""
     away = 100 - network.availability
 
-    def part(name: str, scenario: str, minutes: int, **options: int) -> Part:
+    def part(name: str, scenario: str, minutes: int, **options: float) -> Part:
         count = network.nodes if whole else min(network.nodes, WHOLE[name])
-        count = max(count, HOLDERS_LEAST) if name == "durability" else count
+        count = max(count, network.holders_least) if name == "durability" else count
         words = [scenario, "--nodes", str(count), "--minutes", str(minutes)]
         for key, value in options.items():
-            words += ["--option", f"{key}={value}"]
+            words += ["--option", f"{key}={value:f}".rstrip("0").rstrip(".")]
         return Part(name, tuple(words), count)
 
-    churn = {"rate": 600 * away // network.availability} if away else {}
+    churn = {"rate": 600 * away // network.availability or 6 * away} if away else {}
     rules = network.rules
     version = network.version
     epoch = network_rules.epoch_ms(rules) / HOUR_MS
@@ -269,6 +322,10 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             challenge_h=max(1, round(network.challenge_hours / watched)),
             kb_s=network.bandwidth_kb_s,
             chunks=100,
+            copies=network.simulated_copies,
+            replace_d=network.replace_days if network.is_loss_simulated else 0,
+            shocks=network.shocks,
+            shock_share=network.shock_share,
             liars=0,
             away=away,
             disks=network.disk_failure,
@@ -298,15 +355,20 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     ]
 
 
-def lost_by_formula(network: NetworkDescription, repair_h: float) -> float:
-    """Return the chunks lost per chunk-year, R·λ·(λT)^(R-1): all copies depart before the first is replaced.
-
-    See netsim.replicas.census for the derivation.
-    """
-    mean_ms = lifetime_ms(network.departure)
-    if mean_ms is None:
-        return 0.0
-    return network.copies * YEAR_MS / mean_ms * (repair_h * 3_600_000 / mean_ms) ** (network.copies - 1)
+def lost_by_formula(network: NetworkDescription, repair_h: float) -> YearlyLoss:
+    """Return the yearly loss in the described network if a lost copy is replaced after `repair_h` hours."""
+    params = network_rules.params_from_options(network.rules)
+    model = LossModel(
+        network.nodes - 1,
+        network.copies,
+        Hazard(yearly_rate(network.departure, 12), repair_h * HOUR_MS),
+        (Hazard(yearly_rate(network.disk_failure), repair_h * HOUR_MS),),
+        replace_ms=network.replace_days * DAY_MS,
+        era_ms=network_rules.epoch_ms(network.rules) * params.era_hours,
+        shocks_per_year=network.shocks,
+        shock_share=network.shock_share / 100,
+    )
+    return yearly_loss(model)
 
 
 def answers(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
@@ -346,29 +408,39 @@ def _sum(ones: Sequence[Estimate]) -> Estimate:
 def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     unread = estimate([(1 - run["readable_share"]) * 24 * 365 for run in runs])
     source = "durability: all of its storage nodes are offline"
-    if network.copies != REPLICAS:
+    if not network.is_loss_simulated or not unread.mean:
         unread = estimate([(1 - network.availability / 100) ** network.copies * 24 * 365])
         source = f"the chance that its storage nodes ({network.copies}) are all offline"
     rows = [Answer("a chunk cannot be read, and is not lost", "hours a year", unread, source)]
+    hours = estimate([run["formula_repair_h"] for run in runs])
+    # The loss grows with the repair time, so each statistic of the one gives that of the other.
+    losses = [lost_by_formula(network, max(0.0, value)) for value in hours[1:]]
+    chunks, sessions = (Estimate(hours.seeds, *values) for values in zip(*losses, strict=True))
+    how = f"the formula for {network.copies} copies and the measured repair time, good to a factor of {ACCURACY}"
+    by_formula = _limited(Answer("chunks lost, by formula", "a chunk-year", chunks, how), DURABLE, TOO_LOSSY)
+    if network.is_loss_simulated:
+        rows += _observed_loss(runs, by_formula)
+    if chunks.mean:
+        how = f"the same formula, for any of a session's {SESSION_CHUNKS} chunks"
+        rows += [by_formula, Answer("one-hour sessions that lose a chunk", "a session-year", sessions, how)]
+    if repairs := [run["repair_h"]["mean"] for run in runs if run["repair_h"]]:
+        rows.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
+    return rows
+
+
+def _observed_loss(runs: Sequence[Mapping[str, Any]], by_formula: Answer) -> list[Answer]:
+    """Return the best estimate of the loss, which is never below the formula's, and the counted loss."""
+    expected = estimate([run["lost_a_year_expected"] or 0.0 for run in runs])
+    best = by_formula._replace(name="chunks lost", verdict="", doubt="")
+    if expected.low > by_formula.value.mean:
+        best = _limited(best._replace(value=expected, source="durability: time on a single copy"), DURABLE, TOO_LOSSY)
     years = sum(run["chunk_years"] for run in runs)
     lost = sum(run["lost"] for run in runs)
     low, high = poisson_bounds(lost)
-    counted = Estimate(len(runs), lost / years, low / years, high / years, lost / years, lost / years)
-    repairs = [run["repair_h"]["mean"] for run in runs if run["repair_h"]]
-    above = f"above the target of {DURABLE:g}"
-    if network.copies == REPLICAS:
-        if network.departure:
-            expected = _over(runs, "lost_a_year_expected")
-            answer = Answer("chunks lost", "a chunk-year", expected, "durability: time on a single copy")
-            rows.append(_limited(answer, DURABLE, above))
-        source = f"durability: {lost} of {years:,.0f} chunk-years"
-        rows.append(Answer("chunks lost, counted", "a chunk-year", counted, source, above * (counted.low > DURABLE)))
-    if repairs:
-        reckoned = estimate([lost_by_formula(network, hours) for hours in repairs])
-        how = f"R·λ·(λT)^(R-1) with R = {network.copies}, T from the durability run with R = {REPLICAS}"
-        rows.append(_limited(Answer("chunks lost, by formula", "a chunk-year", reckoned, how), DURABLE, above))
-        rows.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
-    return rows
+    rate = Estimate(len(runs), lost / years, low / years, high / years, lost / years, lost / years)
+    source = f"durability: {lost or 'none'} in {years:,.0f} chunk-years"
+    counted = Answer("chunks lost, counted", "a chunk-year", rate, source, TOO_LOSSY * (rate.low > DURABLE))
+    return [best, counted] if best.value.mean else [counted]
 
 
 def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
@@ -408,7 +480,7 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
     disk = _scaled(chain, 1, network.stored_gb)
     full = f"above the {network.disk_gb} GB that a node offers"
-    repairs = estimate([run["copies_made"] / run["chunk_years"] / REPLICAS for run in runs["durability"]])
+    repairs = estimate([run["copies_made"] / run["chunk_years"] / run["copies"] for run in runs["durability"]])
     lucid = estimate([_lucid_a_year(run, "everybody", run["nodes"]) for run in runs["credits"]])
     middle = estimate([_lucid_a_year(run, "median node", 1) for run in runs["credits"]])
     rule = f"{network.sessions} sessions of {network.session_mb} MB per hour and 100 nodes"
@@ -479,6 +551,7 @@ def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list
         challenge_hours=max(1, round(network.challenge_hours / hours)),
         repair_hours=max(2, round(network.repair_hours / hours)),
     )
+    limits = replace(limits, initial_terms=StorageTerms(network.simulated_copies))
     epochs = YEAR_MS / limits.epoch_ms
     size = chunk_mb * 1_000_000
     sent = audit_traffic(limits, network.nodes, ceil(1e9 * network.stored_gb / size), arriving / epochs, size)

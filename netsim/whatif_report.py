@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
-from netsim.evidence import REPAIRS_NEEDED
 from netsim.network_rules import network_command
+from netsim.replicas.loss_estimate import REPAIRS_NEEDED
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.page import NAME, TESTNET, document, render_list, render_table, render_testnet, text
 from netsim.results.verdict import UNPROVEN, describe_affected, sum_affected
@@ -33,6 +33,7 @@ LABELS: Final[Mapping[str, str]] = {
     "HOURs": "epochs",
     "hours a year": "hours per year",
     "a chunk-year": "per chunk-year",
+    "a session-year": "per session-year",
     "GB in a node-year": "GB per node-year",
     "GB a node-year": "GB per node-year",
     "GB a node": "GB per node",
@@ -90,7 +91,7 @@ def _missing_events(network: NetworkDescription, runs: Mapping[str, Sequence[Map
         parts = [part for part in ("durability", "consensus") if not sum_affected(runs[part])["events"]["crashes"]]
         doubts += [f"{part}: no node went offline: raise --seeds" for part in parts]
     repairs = sum(run["repairs"] for run in runs["durability"])
-    if (network.departure or network.disk_failure) and repairs < REPAIRS_NEEDED:
+    if (network.departure or network.disk_failure or network.shocks) and repairs < REPAIRS_NEEDED:
         doubts.append(f"durability: {repairs} repairs are too few to estimate the loss: raise --seeds")
     return doubts
 
@@ -149,10 +150,9 @@ def _label(name: str) -> str:
 
 def _row(one: Mapping[str, Any]) -> tuple[str, str, str, str]:
     value = one["value"]
-    between = (
-        f"{_format_number(value['low'])} … {_format_number(value['high'])}" if value["high"] > value["low"] else ""
-    )
-    return _label(one["name"]), _format_number(value["mean"]), between, _label(one["unit"])
+    mean, low, high = (_format_number(value[name]) for name in ("mean", "low", "high"))
+    between = "" if value["high"] <= value["low"] else f"{low} … {high}" if value["low"] else f"below {high}"
+    return _label(one["name"]), mean if value["mean"] else "none seen", between, _label(one["unit"])
 
 
 def _format_number(value: float) -> str:

@@ -1,31 +1,21 @@
-"""The census of chunk copies over time, and the loss estimates derived from it.
+"""The census of chunk copies over time.
 
 A copy is a replica that an honest node has signed for and still has. A dishonest node's receipt is only a claim, even
 while it passes challenges. A replica on a departed node or on a lost or damaged disk is not a copy. A copy on a node
 that is offline, frozen or cut off is unreadable until the node returns. A chunk is lost when its last copy disappears
-while its owner is offline. Losses are rare, so they are reported in two ways:
-
-* Counted, with the exact one-sided 95 % bounds of a Poisson count (Garwood, 1936).
-* Expected. Departures are independent and memoryless, so a chunk with one copy is lost within dt with probability dt /
-  mean lifetime. Summing over all the time that chunks had a single copy gives an unbiased estimate from far more
-  observations. Its standard error is computed between time intervals.
-
-Chunks that share storage nodes are lost together. With few nodes and many chunks the losses cluster, and the bounds and
-error are somewhat too narrow.
-
-`closed_form` gives the analytical expectation: one node departs (at rate 3/L), and the other two follow before the
-repair completes at time T.
+while its owner is offline. netsim.replicas.loss_estimate derives the loss rate.
 """
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from dataclasses import dataclass
-from math import exp, sqrt
+from math import exp, lgamma, log, sqrt
+from statistics import fmean
 from typing import Any, Final
 
 from consensus.ids import Digest
-from consensus.replicas.placement import REPLICAS
 from netsim.engine.world import World
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN
+from netsim.replicas.loss import YEAR_MS
 from node.overlay.machine import Rejected
 from node.overlay.replica_protocol.host_messages import (
     Challenged,
@@ -38,7 +28,6 @@ from node.overlay.replica_protocol.host_messages import (
     Unplaced,
 )
 
-YEAR_MS: Final = 365 * 86_400_000
 COPIES_SHOWN: Final = 4
 """Chunks with this many copies or more are counted together."""
 LEFT = "left"
@@ -47,6 +36,10 @@ CLAIMED = "claimed"
 SPARE = "spare"
 LYING = "by_liars"
 """The reasons for making a copy. Each copy is counted under exactly one."""
+DEPARTURE: Final = "departure"
+DISK: Final = "disk"
+ROT: Final = "rot"
+"""The causes of a lost copy. They take different times to notice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,28 +61,35 @@ class Copies:
 class Census:
     """Tracks every copy of every chunk from the events that the nodes emit."""
 
-    def __init__(self, world: World, begun: int, mean_ms: int | None) -> None:
-        """Create a census. `mean_ms` is a storage node's mean lifetime, or None if nodes never depart."""
+    def __init__(self, world: World, begun: int, wanted: int) -> None:
+        """Create a census. `wanted` is the number of copies that each chunk should have."""
         self.world = world
         self.begun = begun
-        self.mean_ms = mean_ms
+        self.wanted = wanted
         self.holders: dict[Digest, dict[int, None]] = {}
         self.held: dict[int, dict[Digest, None]] = {}
         self.guarded: dict[Digest, bool] = {}  # whether each chunk's owner stays online
         self.since: dict[Digest, int] = {}  # the time up to which each chunk has been accounted for
         self.spent: Counter[int] = Counter()  # chunk-milliseconds by number of copies
         self.last_copy_ms = 0
-        self.gone: dict[Digest, deque[int]] = {}  # when each copy that has not been replaced yet was lost
+        self.gone: dict[Digest, deque[tuple[int, str]]] = {}  # when and why each copy that is still missing was lost
+        self.unhindered_ms: dict[str, list[int]] = defaultdict(list)  # repair times by cause: see _is_unhindered
+        self.enough_since: int | None = begun  # since when there have been enough usable nodes for all copies
         self.hidden: dict[int, int] = {}  # nodes whose copies are unreadable, and since when
         self.unnoticed: dict[Digest, dict[int, None]] = {}  # lost or damaged copies that their nodes have not noticed
         self.unread_ms = 0  # chunk-milliseconds in which copies existed but none was readable
         self.liars: dict[int, bool] = {}  # dishonest nodes, and whether challenges detect each
         self.claims: dict[Digest, dict[int, None]] = {}
         self.claimed: dict[int, dict[Digest, None]] = {}
+        self.claimed_at: dict[Digest, int] = {}  # each chunk's last false claim
+        self.claimed_ms = 0  # copy-milliseconds in which a claim took the place of a copy
+        self.claims_made = 0
         self.stirred: dict[Digest, int] = {}  # the last departure or false claim that affected each chunk
         self.losses: list[tuple[int, Digest]] = []
         self.repairs_ms: list[int] = []
         self.samples: list[Copies] = []
+        self.short: list[int] = []  # for each sample, the chunks with fewer readable copies than wanted
+        self.surplus: list[int] = []  # and those with more
         self.rejections: Counter[str] = Counter()
         self.uncounted: Counter[str] = Counter()
         self.answers: Counter[bool] = Counter()  # challenges, by whether they were passed
@@ -106,6 +106,13 @@ class Census:
     def distrust(self, node: int, *, is_found_out: bool) -> None:
         """Mark a storage node as dishonest, and record whether challenges detect it."""
         self.liars[node] = is_found_out
+
+    def note_usable(self, nodes: int) -> None:
+        """Record the number of storage nodes that are registered and have not departed."""
+        if nodes < self.wanted:
+            self.enough_since = None
+        elif self.enough_since is None:
+            self.enough_since = self.world.now
 
     def readable(self, chunk: Digest) -> int:
         """Return the number of copies that are readable now."""
@@ -141,6 +148,7 @@ class Census:
         for counter in (self.made, self.searches, self.answers):
             counter.clear()
         self.searching.clear()
+        self.claims_made = sum(map(len, self.claims.values()))
         self.since = dict.fromkeys(self.holders, self.observed)
         for chunk in self.holders:
             self._left(chunk)
@@ -153,6 +161,7 @@ class Census:
         copies = self.readable(chunk)
         self.since[chunk] = self.world.now
         self.spent[copies] += span
+        self.claimed_ms += span * self._standing_claims(chunk)
         if not self.guarded[chunk]:
             self.last_copy_ms += span if len(self.holders[chunk]) == 1 else 0
             self.unread_ms += 0 if copies else span
@@ -169,16 +178,20 @@ class Census:
 
     def _stored(self, now: int, node: int, fact: Any) -> None:
         chunk = fact.chunk
+        self._passed(chunk)
         if node in self.liars:
             self.made[LYING] += 1
+            self.claims_made += 1
             self.claims[chunk][node] = None
             self.claimed.setdefault(node, {})[chunk] = None
             self._stir(now, chunk, node)
             return
-        self._passed(chunk)
         if self.gone[chunk]:
             self.made[LEFT] += 1
-            self.repairs_ms.append(now - self.gone[chunk].popleft())
+            at, cause = self.gone[chunk].popleft()
+            self.repairs_ms.append(now - at)
+            if self._is_unhindered(chunk, at):
+                self.unhindered_ms[cause].append(now - at)
         else:
             unread = self.readable(chunk) < len(self.holders[chunk])
             self.made[UNREAD if unread else CLAIMED if self.claims[chunk] else SPARE] += 1
@@ -188,7 +201,7 @@ class Census:
     def _stir(self, now: int, chunk: Digest, node: int) -> None:
         """Record that a dishonest node was accepted for a chunk, possibly not for the first time."""
         if node in self.liars:
-            self.stirred[chunk] = now
+            self.stirred[chunk] = self.claimed_at[chunk] = now
 
     def _left(self, chunk: Digest) -> None:
         """Record a loss if the chunk has no copy left and no owner to make one."""
@@ -199,7 +212,10 @@ class Census:
     def _released(self, node: int, chunk: Digest) -> None:
         self.unnoticed.get(chunk, {}).pop(node, None)
         if node in self.claims.get(chunk, ()):
+            self._passed(chunk)
             del self.claims[chunk][node], self.claimed[node][chunk]
+            if not self.liars[node]:  # until now, its claim has counted as a lasting copy
+                self.stirred[chunk] = self.world.now
         if node in self.holders.get(chunk, ()):
             self._passed(chunk)
             del self.holders[chunk][node], self.held[node][chunk]
@@ -216,47 +232,55 @@ class Census:
         else:
             del self.hidden[node]
 
-    def spoil(self, node: int, chunk: Digest) -> None:
+    def spoil(self, node: int, chunk: Digest, cause: str) -> None:
         """Record that a copy is lost or damaged, whether or not its node has noticed."""
         if node in self.holders.get(chunk, ()):
             self._passed(chunk)
             del self.held[node][chunk]
-            self._cease(node, chunk)
+            self._cease(node, chunk, cause)
             self.unnoticed.setdefault(chunk, {})[node] = None
 
     def _noticed(self, node: int, chunk: Digest) -> None:
         """Record that a node has noticed a bad copy and dropped it."""
-        self.spoil(node, chunk)
+        self.spoil(node, chunk, DISK)
         if self.unnoticed.get(chunk, {}).pop(node, 0) is None:
             self.stirred[chunk] = self.world.now
 
-    def _cease(self, node: int, chunk: Digest) -> None:
+    def _cease(self, node: int, chunk: Digest, cause: str) -> None:
         """Remove a copy, which now needs a replacement."""
         left = self.holders[chunk]
         del left[node]
         self.stirred[chunk] = self.world.now
-        if len(left) < REPLICAS:
-            self.gone[chunk].append(self.world.now)
+        if len(left) < self.wanted:
+            self.gone[chunk].append((self.world.now, cause))
         self._left(chunk)
 
     def depart(self, node: int) -> None:
         """Record that a node has left permanently with all its copies."""
         self.departed += 1
         for chunk in self.claimed.pop(node, {}):
+            self._passed(chunk)
             del self.claims[chunk][node]
             self.stirred[chunk] = self.world.now
         for chunk in self.held.pop(node, {}):
             self._passed(chunk)
-            self._cease(node, chunk)
+            self._cease(node, chunk, DEPARTURE)
         for chunk in [chunk for chunk, nodes in self.unnoticed.items() if node in nodes]:
             self._noticed(node, chunk)
         self.hidden.pop(node, None)
 
-    def sample(self) -> None:
-        """Take a sample of all chunks."""
+    def account(self) -> None:
+        """Bring the times of all chunks up to now."""
         for chunk in self.holders:
             self._passed(chunk)
-        count = Counter(min(self.readable(chunk), COPIES_SHOWN) for chunk in self.holders)
+
+    def sample(self) -> None:
+        """Take a sample of all chunks."""
+        self.account()
+        readable = [self.readable(chunk) for chunk in self.holders]
+        self.short.append(sum(copies < self.wanted for copies in readable))
+        self.surplus.append(sum(copies > self.wanted for copies in readable))
+        count = Counter(min(copies, COPIES_SHOWN) for copies in readable)
         up = sum(node.up for node in self.world.nodes)
         day = (self.world.now - self.begun) / 86_400_000
         none, one, two, three, more = (count[copies] for copies in range(COPIES_SHOWN + 1))
@@ -266,32 +290,50 @@ class Census:
     def unreplaced_ms(self) -> list[int]:
         """Return how long each copy that was not replaced has been missing: until now, or until its chunk was lost."""
         ended = {chunk: at for at, chunk in self.losses}
-        return [ended.get(chunk, self.world.now) - at for chunk, times in self.gone.items() for at in times]
+        return [ended.get(chunk, self.world.now) - at for chunk, times in self.gone.items() for at, _ in times]
 
-    def repair_times_ms(self) -> list[int]:
-        """Return the times of the finished repairs, and of the unfinished ones that have taken longer than their mean.
+    def _is_unhindered(self, chunk: Digest, lost_at: int) -> bool:
+        """Return whether a repair has waited neither for a new member nor for a false claim to be exposed."""
+        has_nodes = self.enough_since is not None and self.enough_since <= lost_at
+        return has_nodes and self.claimed_at.get(chunk, 0) < lost_at
 
-        A shorter wait says little about the time that its repair will take, and would make repairs look faster.
+    def unhindered_repair_ms(self, cause: str, assumed_ms: float) -> float:
+        """Return the mean repair time for a cause, without the delays that the formula adds itself.
+
+        If no such repair has finished, return `assumed_ms` or the longest wait, whichever is longer.
         """
-        usual = sum(self.repairs_ms) / max(1, len(self.repairs_ms))
-        return [*self.repairs_ms, *(waited for waited in self.unreplaced_ms() if waited > usual)]
+        waits = [
+            self.world.now - at
+            for chunk in self.since
+            for at, why in self.gone[chunk]
+            if why == cause and self._is_unhindered(chunk, at)
+        ]
+        finished = self.unhindered_ms[cause]
+        return fmean(_with_long_waits(finished, waits)) if finished else max([assumed_ms, *waits])
+
+    def mean_claim_ms(self) -> float:
+        """Return the mean time for which a claim stands in for a copy. Claims that still do so lengthen it."""
+        standing = sum(self._standing_claims(chunk) for chunk in self.since)
+        return self.claimed_ms / max(1, self.claims_made - standing)
+
+    def _standing_claims(self, chunk: Digest) -> int:
+        return min(len(self.claims[chunk]), max(0, self.wanted - len(self.holders[chunk])))
 
     def numbers(self) -> dict[str, Any]:
         """Return the measurements as JSON data. Years are chunk-years."""
-        for chunk in self.holders:
-            self._passed(chunk)
+        self.account()
         years = sum(self.spent.values()) / YEAR_MS
         lost = len(self.losses)
         low, high = poisson_bounds(lost)
         whole = sum(self.spent.values())
         unread = sum(not self.readable(chunk) and bool(held) for chunk, held in self.holders.items())
-        repair_times = self.repair_times_ms()
-        numbers: dict[str, Any] = {
+        repair_times = _with_long_waits(self.repairs_ms, self.unreplaced_ms())
+        return {
             "chunks": len(self.holders),
             "chunk_years": round(years, 3),
             "lost": lost,
-            "lost_a_year": _rate(lost, years),
-            "lost_a_year_95": [_rate(low, years), _rate(high, years)],
+            "lost_a_year": rate_of(lost, years),
+            "lost_a_year_95": [rate_of(low, years), rate_of(high, years)],
             "unreadable": unread,
             "readable_share": round(1 - self.unread_ms / whole, 6) if whole else None,
             "departed": self.departed,
@@ -307,27 +349,26 @@ class Census:
             "repairs_unfinished": self.searches["begun"] - self.searches["found"] - self.searches["nobody"],
             "years_with_copies": {str(copies): round(ms / YEAR_MS, 5) for copies, ms in sorted(self.spent.items())},
         }
-        if self.mean_ms is not None:
-            expected, error = self.expected()
-            numbers["lost_expected"] = round(expected, 4)
-            numbers["lost_a_year_expected"] = _rate(expected, years)
-            numbers["lost_a_year_expected_error"] = _rate(error, years)
-            if repair_times:
-                mean = sum(repair_times) / len(repair_times)
-                numbers["lost_a_year_closed_form"] = float(f"{closed_form(self.mean_ms, mean):.3g}")
-        return numbers
 
-    def expected(self) -> tuple[float, float]:
-        """Return the expected number of losses, estimated from the time on a single copy, and its standard error."""
-        if self.mean_ms is None:
-            return 0.0, 0.0
+    def single_copy_ms(self) -> tuple[float, float]:
+        """Return the chunk-milliseconds on a single copy, and their standard error between the samples' intervals."""
         steps = [b.last_copy_ms - a.last_copy_ms for a, b in zip(self.samples, self.samples[1:], strict=False)]
         mean = sum(steps) / max(1, len(steps))
         spread = sqrt(sum((step - mean) ** 2 for step in steps))
-        return self.last_copy_ms / self.mean_ms, spread / self.mean_ms
+        return self.last_copy_ms, spread
 
 
-def _rate(count: float, years: float) -> float | None:
+def _with_long_waits(finished_ms: list[int], waiting_ms: list[int]) -> list[int]:
+    """Return the times of the finished repairs, and of the unfinished ones that have taken longer than their mean.
+
+    A shorter wait says little about the time that its repair will take, and would make repairs look faster.
+    """
+    usual = sum(finished_ms) / max(1, len(finished_ms))
+    return [*finished_ms, *(waited for waited in waiting_ms if waited > usual)]
+
+
+def rate_of(count: float, years: float) -> float | None:
+    """Return a quotient with three significant digits, or None if the divisor is 0."""
     return float(f"{count / years:.3g}") if years else None
 
 
@@ -341,16 +382,8 @@ def quantiles(spans_ms: list[int]) -> dict[str, float] | None:
     return {name: round(ms / 3_600_000, 2) for name, ms in (*values.items(), ("mean", sum(ranked) // len(ranked)))}
 
 
-def closed_form(mean_ms: float, repair_ms: float) -> float:
-    """Return the losses per chunk-year for exponential lifetimes with mean `mean_ms` and a fixed repair time.
-
-    3λ · ∫₀ᵀ 2λ · λ(T − s) ds = 3λ · (λT)², for λT far below 1. Exponential repair times would double the result.
-    """
-    return REPLICAS * YEAR_MS / mean_ms * (repair_ms / mean_ms) ** 2
-
-
 def poisson_bounds(count: int, miss: float = 0.05) -> tuple[float, float]:
-    """Return lower and upper bounds of a Poisson mean, each with error probability `miss`. Valid up to about 500."""
+    """Return lower and upper bounds of a Poisson mean, each with error probability `miss`."""
     return _solve(count - 1, 1 - miss) if count else 0.0, _solve(count, miss)
 
 
@@ -360,9 +393,6 @@ def _solve(count: int, chance: float) -> float:
     high = 20.0 + 2.0 * count
     for _ in range(60):
         middle = (low + high) / 2
-        term = total = exp(-middle)
-        for number in range(1, count + 1):
-            term *= middle / number
-            total += term
+        total = sum(exp(number * log(middle) - middle - lgamma(number + 1)) for number in range(count + 1))
         low, high = (middle, high) if total > chance else (low, middle)
     return high

@@ -5,9 +5,9 @@
 Every node runs the daemon's replication (netsim.replicas.holder). Links are nearly instantaneous, because the relevant
 processes take hours.
 
-`departures` per cent of the storage nodes leave each month, after exponential lifetimes. Each is replaced immediately
-by a node with a new identity, and the registry reflects both at the next era. Nodes are never temporarily offline and
-disks never fail, unless `away`, `disks`, `rot` or a fault plan specifies it (netsim.replicas.population).
+`departures` per cent of the storage nodes leave each month, after exponential lifetimes. Each is replaced after
+`replace_d` days by a node with a new identity, and the registry reflects both at the next era. Nothing else fails,
+unless `away`, `disks`, `rot`, `shocks` or a fault plan specifies it (netsim.replicas.population).
 
 `liars` per cent of the storage nodes cheat in ways that challenges detect, and `withholders` per cent in a way that
 they cannot (netsim.replicas.adversaries). The defaults of 10 and 0 are assumptions.
@@ -19,11 +19,13 @@ Source: docs/internals/architecture.md, docs/internals/protocol.md §4.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from consensus.errors import LucidError
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX, StorageTerms
 from netsim import network_rules
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.replay import Recipe
@@ -37,6 +39,8 @@ from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 
 SAMPLES: Final = 240
 AWAY_MAX: Final = 90
+EARLIER_OPTIONS: Final = {"copies": REPLICAS, "replace_d": 0, "shocks": 0, "shock_share": 10}
+"""The values of the options that replay files up to release 0.4.0 do not contain."""
 REPAIR_MARGIN_MS: Final = 24 * HOUR_MS
 """The time allowed for finding a new storage node and copying, in addition to detecting the loss."""
 
@@ -46,7 +50,7 @@ class InvalidOptionsError(LucidError):
 
 
 class Mended(Check):
-    """Checks that a surviving chunk is back at three copies within the repair time plus a day of its last departure.
+    """Checks that a surviving chunk has all its copies again within the repair time plus a day of its last departure.
 
     Accepting a dishonest node counts as a departure two days later, since it may pass challenges for that long. The
     check applies from the start of the era and only while half of its registry is alive, because otherwise no node may
@@ -76,7 +80,7 @@ class Mended(Check):
         for chunk in census.holders:
             if (
                 census.readable(chunk)
-                and census.lasting(chunk) < REPLICAS
+                and census.lasting(chunk) < min(census.wanted, living - 1)
                 and (last := census.last_change(chunk)) < due
             ):
                 hours = (world.now - last) // HOUR_MS
@@ -89,7 +93,7 @@ class Mended(Check):
 
 
 class AllPlaced(Check):
-    """Checks that every chunk has three storage nodes, honest or not, before the first departure."""
+    """Checks that every chunk has all its storage nodes, honest or not, before the first departure."""
 
     def __init__(self, census: Census) -> None:
         self.census = census
@@ -100,15 +104,17 @@ class AllPlaced(Check):
 
     def _check(self, report: Report) -> None:
         census = self.census
-        short = sum(len(held) + len(census.claims[chunk]) < REPLICAS for chunk, held in census.holders.items())
+        short = sum(len(held) + len(census.claims[chunk]) < census.wanted for chunk, held in census.holders.items())
         if short:
-            report(-1, f"{short} chunks have not found {REPLICAS} storage nodes within {PLACING_MS // HOUR_MS} hours")
+            report(
+                -1, f"{short} chunks have not found {census.wanted} storage nodes within {PLACING_MS // HOUR_MS} hours"
+            )
 
 
 class Target(Check):
     """Checks that the lower 95 % bound of the observed loss rate does not exceed the target rate."""
 
-    def __init__(self, census: Census, ppm: int) -> None:
+    def __init__(self, census: Census, ppm: float) -> None:
         self.census = census
         self.ppm = ppm
 
@@ -174,8 +180,7 @@ class DurabilityStage:
 
     def short(self) -> float | None:
         """Return the number of under-replicated chunks."""
-        last = self.measures.samples[-1] if self.measures.samples else None
-        return float(last.none + last.one + last.two) if last else None
+        return float(self.measures.short[-1]) if self.measures.short else None
 
 
 def challenge_epochs(options: Mapping[str, int]) -> int:
@@ -202,14 +207,21 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
         ),
         "repair_h and chunks must be at least 1" if options["repair_h"] < 1 or options["chunks"] < 1 else "",
     ]
+    ranges = {"copies": (REPLICAS, COPIES_MAX), "replace_d": (0, 3_650), "shocks": (0, 365), "shock_share": (1, 100)}
+    wrong += [
+        f"{name} is {options[name]}: must be from {low} to {high:,}"
+        for name, (low, high) in ranges.items()
+        if not low <= options[name] <= high
+    ]
     every = challenge_epochs(options)
     if 2 * every > max(2, options["repair_h"]):
         wrong.append(f"challenge_h is {every}: two challenges must fit into the repair time")
     if any(wrong):
         raise InvalidOptionsError("; ".join(filter(None, wrong)))
-    return network_rules.limits_of(
+    limits = network_rules.limits_of(
         network_rules.params_from_options(options), challenge_hours=every, repair_hours=options["repair_h"]
     )
+    return replace(limits, initial_terms=StorageTerms(options["copies"]))
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | None = None) -> DurabilityStage:
@@ -217,11 +229,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | Non
 
     Raise InvalidOptionsError for invalid options.
     """
-    options = {key: int(value) for key, value in recipe.options}
-    if recipe.nodes < REPLICAS + 1:
-        raise InvalidOptionsError(
-            f"{recipe.nodes} nodes are too few to replace one of {REPLICAS} storage nodes: use at least {REPLICAS + 1}"
-        )
+    options = EARLIER_OPTIONS | recipe.option_values()
     limits = limits_of(options)
     for sort in ("liars", "withholders"):
         if 0 < recipe.nodes * options[sort] < 100:

@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
-from consensus.replicas.placement import REPLICAS
 from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census, quantiles
 from netsim.replicas.durability import DurabilityStage, challenge_epochs
+from netsim.replicas.loss_estimate import loss_numbers
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
 from node.overlay.expected_traffic import audit_traffic
@@ -22,7 +22,9 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
     return {
         **common_fields(run, world, census.begun, stage.broken),
         "challenge_h": challenge_epochs(stage.population.options),
+        "copies": census.wanted,
         **numbers,
+        **loss_numbers(stage.population),
         "moved_gb": {
             "copies": round(census.made.total() * stage.population.options["chunk_mb"] / 1000, 3),
             "challenges": round(_challenge_bytes(stage, numbers) / 1e9, 3),
@@ -40,7 +42,7 @@ def _challenge_bytes(stage: DurabilityStage, numbers: Mapping[str, Any]) -> floa
     population = stage.population
     nodes = max(1, len(population.holders))
     epochs = (stage.world.now - stage.measures.begun) / population.limits.epoch_ms
-    replicas = -(-REPLICAS * numbers["chunks"] // nodes)
+    replicas = -(-stage.measures.wanted * numbers["chunks"] // nodes)
     arriving = numbers["copies_made"] / nodes / max(1, epochs)
     sent = audit_traffic(population.limits, nodes, replicas, arriving, max(1, population.options["chunk_mb"] * 10**6))
     return (sent.challenges + sent.first_challenges) * nodes * epochs
@@ -65,15 +67,18 @@ def figures(stage: DurabilityStage) -> Sequence[Figure]:
 def _copies(census: Census) -> Figure:
     samples = census.samples
     chunks = len(census.holders)
-    series = tuple(
-        Series(label, "line", [(sample.day, getattr(sample, name)) for sample in samples])
-        for label, name in (("no copy", "none"), ("one copy", "one"), ("two", "two"), ("four or more", "more"))
-    )
-    last = samples[-1]
-    short = last.none + last.one + last.two
-    caption = f"At the end, {short:,} of {chunks:,} chunks {'has' if short == 1 else 'have'} fewer than three copies"
+    days = [sample.day for sample in samples]
+    counts = {
+        "no copy": [sample.none for sample in samples],
+        "one copy": [sample.one for sample in samples],
+        f"fewer than {census.wanted}": census.short,
+        f"more than {census.wanted}": census.surplus,
+    }
+    series = tuple(Series(label, "line", list(zip(days, values, strict=True))) for label, values in counts.items())
+    short = census.short[-1]
+    caption = f"Chunks with fewer than {census.wanted} copies at the end: {short:,} of {chunks:,}"
     panel = Panel(Axis("days", 0), Axis(f"chunks, of {chunks:,}", 0), series)
-    return Figure("copies", "Chunks without exactly three copies", caption, (panel,))
+    return Figure("copies", f"Chunks without exactly {census.wanted} copies", caption, (panel,))
 
 
 def _repaired(census: Census) -> Figure:
@@ -101,10 +106,10 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     ]
     if numbers["broken"]:
         lines += [f"> {numbers['broken']['check']}: {numbers['broken']['sentence']}", ""]
-    low, high = numbers["lost_a_year_95"]
     shown = [
         ("chunk-years", numbers["chunk_years"]),
-        ("lost", f"{numbers['lost']}: {numbers['lost_a_year']} per chunk-year (95 %: at least {low}; at most {high})"),
+        ("lost", _counted(numbers)),
+        ("yearly loss by formula", _by_formula(numbers)),
         ("loss rate estimated from time on a single copy", _expected(numbers)),
         ("availability of surviving chunks", _unread(numbers)),
         ("storage nodes departed", numbers["departed"]),
@@ -137,20 +142,36 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     return "\n".join(lines)
 
 
+def _counted(numbers: Mapping[str, Any]) -> str:
+    low, high = numbers["lost_a_year_95"]
+    if high is None:
+        return f"{numbers['lost']} before the observation began"
+    if not numbers["lost"]:
+        return f"none seen, which shows only a rate below {high} per chunk-year (95 % bound)"
+    return f"{numbers['lost']}, or {numbers['lost_a_year']} per chunk-year (95 % bounds: {low} and {high})"
+
+
 def _expected(numbers: Mapping[str, Any]) -> str:
-    if "lost_expected" not in numbers:
-        return "no nodes depart"
-    rate = numbers["lost_a_year_expected"]
-    error = numbers["lost_a_year_expected_error"]
-    closed = numbers.get("lost_a_year_closed_form", "unknown")
-    return f"{rate} ± {error} per chunk-year; closed form for the mean repair time: {closed}"
+    if not numbers.get("lost_a_year_expected"):
+        return "no estimate, because no last copy was at risk of a random failure"
+    return f"{numbers['lost_a_year_expected']} ± {numbers['lost_a_year_expected_error']} per chunk-year"
+
+
+def _by_formula(numbers: Mapping[str, Any]) -> str:
+    if not (session := numbers.get("sessions_lost_a_year_closed_form")):
+        return "no estimate: it requires random failures and an offline owner"
+    uncovered = ", without the fault plan" if numbers["faults"] else ""
+    return (
+        f"{numbers['lost_a_year_closed_form']:.2g} per chunk and {session:.2g} per one-hour session, "
+        f"with {numbers['copies']} copies{uncovered}"
+    )
 
 
 CAUSES: Final = {
     LEFT: "to replace departed or damaged copies",
     UNREAD: "while a storage node was offline",
     CLAIMED: "to replace a liar's claim",
-    SPARE: "in addition to three existing copies",
+    SPARE: "in addition to the existing copies",
     LYING: "claimed by liars",
 }
 
@@ -188,12 +209,12 @@ def _unread(numbers: Mapping[str, Any]) -> str:
 
 def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal."""
-    low, high = numbers["lost_a_year_95"]
     return [
         f"durability, {numbers['nodes']} nodes, seed {numbers['seed']}: {outcome(numbers)}",
         f"{numbers['chunk_years']} chunk-years of {numbers['chunks']} chunks, {numbers['departed']} departures",
         f"{numbers['events']:,} events in {numbers['wall_s']} s, {numbers['peak_mb']} MB",
-        f"{numbers['lost']} lost: {numbers['lost_a_year']} per chunk-year, 95 % bounds {low} and {high}",
+        f"lost: {_counted(numbers)}",
+        f"yearly loss by formula: {_by_formula(numbers)}",
         f"estimated from time on a single copy: {_expected(numbers)}",
         f"surviving chunks were readable {_unread(numbers)}",
         f"{_made(numbers)}",

@@ -1,6 +1,6 @@
 """The population of the durability simulation: storage nodes, owners, the registry, slot seeds and transfers.
 
-A storage node has an exponential lifetime. A node with a new identity joins in the millisecond in which it departs, and
+A storage node has an exponential lifetime. A node with a new identity joins `replace_d` days after it departs, and
 the registry reflects both at the next era. Owners store no replicas for others and never depart. They place their
 chunks and then stay online or go offline. Of all storage nodes ever created, `liars` and `withholders` per cent have
 dishonest disks (netsim.replicas.adversaries). The liars are split evenly between the two kinds that challenges detect.
@@ -8,6 +8,8 @@ dishonest disks (netsim.replicas.adversaries). The liars are split evenly betwee
 Storage nodes are offline for `away` per cent of the time, for two hours on average. Each year, `disks` per cent of
 their disks fail and are replaced by empty ones, and `rot` per 10,000 replicas are damaged. A fault plan applies in
 addition. A node that it stops and never restarts counts as departed and is not replaced.
+
+A shock makes each storage node depart with a probability of `shock_share` per cent. There are `shocks` of them a year.
 """
 
 from collections.abc import Iterable, Mapping
@@ -31,13 +33,15 @@ from netsim.engine.verify import CachedVerify
 from netsim.engine.world import Started, Stopped, World
 from netsim.replicas import holder
 from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder, lot
-from netsim.replicas.census import YEAR_MS, Census
+from netsim.replicas.census import DISK, ROT, Census
+from netsim.replicas.loss import YEAR_MS
 from node.overlay.machine import Command, Machine, Verify
 from node.overlay.replica_protocol.host_messages import Fetch, Place
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits, Signs
 from node.overlay.replicas.register import ERAS_KEPT
 
-MONTH_MS: Final = 365 * 86_400_000 // 12
+DAY_MS: Final = 24 * HOUR_MS
+MONTH_MS: Final = YEAR_MS // 12
 PLACING_MS: Final = 24 * HOUR_MS
 """The time from the start by which every chunk must be placed."""
 
@@ -72,7 +76,7 @@ class Population:
     """All storage nodes and owners, and their simulation."""
 
     def __init__(
-        self, seed: int, options: Mapping[str, int], limits: ReplicateLimits, keys: KeySource | None = None
+        self, seed: int, options: Mapping[str, Any], limits: ReplicateLimits, keys: KeySource | None = None
     ) -> None:
         """Create a population. `keys` supplies real key pairs. If it is None, hashes stand in for signatures."""
         self.seed = seed
@@ -86,6 +90,7 @@ class Population:
         With dishonest nodes it is a day later, because only the owner notices if all three storage nodes of a chunk
         cheat.
         """
+        self.replace_ms = round(options["replace_d"] * DAY_MS)
         self.phase = derive(seed, "liars").randrange(100)
         self.taken_in = 0  # the number of storage nodes ever created
         self.pens: dict[NodeId, Signs] = {}
@@ -95,6 +100,7 @@ class Population:
         self.holders: dict[int, None] = {}
         self.returns: dict[int, list[int]] = {}
         """The scheduled restart times of each storage node."""
+        self.nodes: int  # the number of storage nodes while none is waiting to be replaced
         self.world: World
         self.census: Census
 
@@ -108,7 +114,8 @@ class Population:
             )
 
         world = self.world = World(self.seed, make, AT_ONCE, recorded=recorded)
-        self.census = Census(world, world.now, lifetime_ms(self.options["departures"]))
+        self.nodes = nodes
+        self.census = Census(world, world.now, min(nodes, self.options["copies"]))
         world.on_fact(Started, lambda _now, node, _fact: self._greet(world.nodes[node]))
         world.on_fact(Fetch, lambda _now, node, fact: self._fetch(world.nodes[node], fact))
         for kind in (Started, Stopped, fault_injection.Crashed, fault_injection.ReachChanged):
@@ -183,12 +190,16 @@ class Population:
         there = (self.world.by_id[member.node].index for member in self.registry)
         return sum(index in self.holders and index not in self.census.hidden for index in there)
 
+    def _count_usable(self) -> None:
+        self.census.note_usable(sum(self.world.by_id[member.node].index in self.holders for member in self.registry))
+
     def _register(self) -> None:
         self.registered = self.world.now
         ids = [self.world.nodes[index].id for index in self.holders]
         self.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in ids))
         era = self.world.now // self.limits.epoch_ms // self.limits.era_hours
         self.registries = [*self.registries[1 - ERAS_KEPT :], holder.Enter(era, self.registry)]
+        self._count_usable()
 
     def _start_epoch(self) -> None:
         epoch = self._epoch()
@@ -208,22 +219,40 @@ class Population:
             self._schedule_failures(index)
         if self.options["rot"]:
             self.world.every(24 * HOUR_MS, self._rot)
+        if self.options["shocks"]:
+            self._schedule_shock(derive(self.seed, "shocks"))
+
+    def _schedule_shock(self, rng: Random) -> None:
+        def strike() -> None:
+            self.world.counts["shocks"] += 1
+            for index in [index for index in self.holders if rng.randrange(100) < self.options["shock_share"]]:
+                self._replace(index)
+            self._schedule_shock(rng)
+
+        self.world.at(self.world.now + exponential(rng, round(YEAR_MS / self.options["shocks"])), strike)
 
     def _schedule_failures(self, index: int) -> None:
         """Schedule a storage node's departure, downtime and disk failures."""
         world = self.world
         away = self.options["away"]
-        if (mean := self.census.mean_ms) is not None:
+        if (mean := lifetime_ms(self.options["departures"])) is not None:
             world.at(world.now + exponential(derive(self.seed, "life", index), mean), lambda: self._replace(index))
         if away:
-            self._go_away(index, derive(self.seed, "away", index), AWAY_MS * (100 - away) // away)
+            self._go_away(index, derive(self.seed, "away", index), int(AWAY_MS * (100 - away) // away))
         if (mean := mean_until(self.options["disks"], YEAR_MS)) is not None:
             self._fail_disk(index, derive(self.seed, "disk", index), mean)
 
     def _replace(self, index: int) -> None:
-        if index in self.holders:
-            self.depart(index)
-            self._schedule_failures(self._add_holder())
+        if index not in self.holders:
+            return
+        self.depart(index)
+        if self.replace_ms:
+            self.world.at(self.world.now + self.replace_ms, self._add_replacement)
+        else:
+            self._add_replacement()
+
+    def _add_replacement(self) -> None:
+        self._schedule_failures(self._add_holder())
 
     def depart(self, index: int) -> None:
         """Remove a storage node permanently."""
@@ -234,6 +263,7 @@ class Population:
         self.world.affect("departures", index)
         self.disks[node.id].clear()
         self.census.depart(index)
+        self._count_usable()
 
     def _go_away(self, index: int, rng: Random, up_ms: int) -> None:
         """Schedule a storage node's next downtime, which repeats after each return."""
@@ -266,13 +296,14 @@ class Population:
         self.world.affect("disks lost", index)
         self.disks[self.world.nodes[index].id].clear()
         for chunk in list(self.census.held.get(index, ())):
-            self.census.spoil(index, chunk)
+            self.census.spoil(index, chunk, DISK)
 
     def _rot(self) -> None:
         """Damage one day's share of all replicas."""
         rng = derive(self.seed, "rot", self.world.now)
+        share, scale = Decimal(str(self.options["rot"])).as_integer_ratio()
         for index in self.holders:
-            self._damage(index, rng, self.options["rot"], 10_000 * YEAR_MS // (24 * HOUR_MS))
+            self._damage(index, rng, share, scale * 10_000 * YEAR_MS // DAY_MS)
 
     def _damage(self, index: int, rng: Random, share: int, of: int) -> None:
         disk = self.disks[self.world.nodes[index].id]
@@ -283,7 +314,7 @@ class Population:
                         disk.rotten[root] = max(1, self.options["chunk_mb"] * 1_000_000 // SEGMENT_BYTES)
                 self.world.counts["replicas damaged"] += 1
                 self.world.affect("replicas damaged", index)
-                self.census.spoil(index, chunk)
+                self.census.spoil(index, chunk, ROT)
 
     # Planned faults
 
@@ -397,12 +428,12 @@ def exponential(rng: Random, mean: int) -> int:
         whole += 1
 
 
-def lifetime_ms(departures: int) -> int | None:
+def lifetime_ms(departures: float) -> int | None:
     """Return the mean lifetime for a monthly departure percentage, or None if it is 0."""
     return mean_until(departures, MONTH_MS)
 
 
-def mean_until(percent: int, span_ms: int) -> int | None:
+def mean_until(percent: float, span_ms: int) -> int | None:
     """Return the mean time to a memoryless event that affects `percent` per cent within a span, or None if it is 0."""
     if not percent:
         return None
