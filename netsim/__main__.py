@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -45,7 +46,7 @@ from netsim.results.png import can_draw
 from netsim.results.run import Run, write
 from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
-from netsim.scenarios import describe_plan, from_file, recipe
+from netsim.scenarios import describe_plan, fitted_defaults, from_file, recipe
 from node.console import Console
 from node.exits import UNAVAILABLE, CommandError, UnavailableError, UsageError
 from node.net.leaks import forbid_leaks
@@ -88,15 +89,20 @@ def run(args: argparse.Namespace) -> int:
         )
     base, settings, more, recipe_with = _read_run(args)
     out = Path(args.out) if args.out else None
-    if (swept := sweep.find(settings)) is not None and not args.plan:
-        for value in swept.values:  # report an invalid value before the first run
-            KINDS[base.kind].stage(recipe_with(settings | {swept.option: str(value)}), (), Instrumentation())
-        return _run_sweep(args, swept, out)
-    what = recipe_with(settings)
+    if axes := sweep.find(settings, args.nodes):
+        if args.plan:
+            raise UnknownScenarioError(f"--plan prints one run: give a single value for {', '.join(axes)}")
+        swept = [recipe_with(values) for values in sweep.combinations(axes)]
+        for what in swept:  # report an invalid value before the first run
+            KINDS[base.kind].stage(what, (), Instrumentation())
+        _note_fitted_defaults(base, settings, {what.nodes for what in swept})
+        return _run_sweep(args, axes, out)
+    what = recipe_with({})
     for fault in late_faults(more, what.duration_ms):
         Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
     if args.plan:
         return _print_plan(what, as_json=args.json)
+    _note_fitted_defaults(base, settings, {what.nodes})
     command = _command(args.scenario, what, settings)
     if args.seeds:
         KINDS[base.kind].stage(what, (), Instrumentation())  # report invalid options as a usage error
@@ -106,6 +112,17 @@ def run(args: argparse.Namespace) -> int:
     if args.seeds:
         return _run_seeds(args, out)
     return _run_once(args, what, command, out, has_own_faults=bool(more.faults))
+
+
+def _note_fitted_defaults(base: Scenario, settings: Mapping[str, str], sizes: Iterable[int]) -> None:
+    """Report the defaults that differ from those in `lucid-netsim list`."""
+    for nodes in sorted(sizes):
+        for key, value in fitted_defaults(base, nodes).items():
+            if key not in settings:
+                Console().warn(
+                    f"lucid-netsim: using {key}={value}, because the default of {base.options[key]} "
+                    f"selects none of {nodes} nodes"
+                )
 
 
 def _print_plan(what: Recipe, *, as_json: bool) -> int:
@@ -132,8 +149,10 @@ def _run_once(args: argparse.Namespace, what: Recipe, command: str, out: Path | 
     return BROKE if numbers["broken"] else HELD
 
 
-def _read_run(args: argparse.Namespace) -> tuple[Scenario, dict[str, str], Plan, Callable[[Mapping[str, str]], Recipe]]:
-    """Return the scenario, its settings, the extra faults, and a function that builds the recipe for any settings.
+def _read_run(
+    args: argparse.Namespace,
+) -> tuple[Scenario, dict[str, str], Plan, Callable[[Mapping[str, float]], Recipe]]:
+    """Return the scenario, its settings, the extra faults, and a function that builds the recipe for swept values.
 
     The command line overrides the file.
     """
@@ -144,10 +163,19 @@ def _read_run(args: argparse.Namespace) -> tuple[Scenario, dict[str, str], Plan,
     for key, value in (*table.get("options", {}).items(), *args.option):
         settings.pop(key, None)  # the last setting must also come after its aliases
         settings[key] = str(value)
-    nodes = args.nodes or int(table.get("nodes", base.nodes))
+    nodes = args.nodes[0] if args.nodes else int(table.get("nodes", base.nodes))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
-    return base, settings, more, lambda options: recipe(base, nodes, seed, minutes, options, more)
+    if args.behaviour is not None and not (args.behaviour and base.kind == "economy"):
+        raise UnknownScenarioError("--behaviour requires a Python file and a reward scenario, such as poot-collude")
+
+    def recipe_with(swept: Mapping[str, float]) -> Recipe:
+        built = recipe(
+            base, int(swept.get(sweep.NODES, nodes)), seed, minutes, settings | sweep.options_of(swept), more
+        )
+        return replace(built, behaviour=args.behaviour or "")
+
+    return base, settings, more, recipe_with
 
 
 def _run_and_report(
@@ -185,15 +213,17 @@ def _network_options(base: Scenario, asked: str | None, written: str | None, bes
     return {key: str(value) for key, value in options.items()}
 
 
-def _play_seeds(args: argparse.Namespace, out: Path | None, swept: Mapping[str, int]) -> dict[str, Any]:
+def _play_seeds(args: argparse.Namespace, out: Path | None, swept: Mapping[str, float]) -> dict[str, Any]:
     """Run each seed with the command's arguments and a sweep's value. Write the batch's report and return its data."""
-    words = [args.scenario, *(["--nodes", str(args.nodes)] if args.nodes else [])]
+    words = [args.scenario, *(["--nodes", str(swept.get(sweep.NODES, args.nodes[0]))] if args.nodes else [])]
+    words += ["--behaviour", args.behaviour] if args.behaviour else []
     words += ["--minutes", str(args.minutes)] if args.minutes else []
     words += ["--network", args.network] if args.network else []
-    words += [word for key, value in (*args.option, *swept.items()) for word in ("--option", f"{key}={value}")]
+    options = (*args.option, *sweep.options_of(swept).items())
+    words += [word for key, value in options for word in ("--option", f"{key}={value}")]
     words += ["--real-signatures"] if args.real_signatures else []
     first = int(_load_scenario(args.scenario)[1].get("seed", 1)) if args.seed is None else args.seed
-    progress = partial(_show_batch_progress, part="".join(f"{key}={value}: " for key, value in swept.items()))
+    progress = partial(_show_batch_progress, part=f"{sweep.describe(swept)}: " if swept else "")
     played = batch.play(words, range(first, first + (args.seeds or 1)), args.jobs or batch.cores(), out, progress)
     if not played.results:
         raise KeyboardInterrupt
@@ -208,20 +238,20 @@ def _exit_code(numbers: Mapping[str, Any]) -> int:
     return UNAVAILABLE if numbers["partial"] else HELD if numbers["ok"] else BROKE
 
 
-def _run_sweep(args: argparse.Namespace, swept: sweep.OptionSweep, out: Path | None) -> int:
-    """Run a scenario with each value of an option (`lucid-netsim run --option KEY=A,B,C`)."""
+def _run_sweep(args: argparse.Namespace, axes: sweep.Axes, out: Path | None) -> int:
+    """Run a scenario with each combination of the swept values (`lucid-netsim run --option KEY=A,B,C`)."""
     if out is not None:
         _check_output_directory(out, sweep.FILE)
         _writable(out)
     batches: list[dict[str, Any]] = []
     with suppress(KeyboardInterrupt):
-        for value in swept.values:
-            batches.append(_play_seeds(args, out and sweep.folder(out, swept, value), {swept.option: value}))
+        for swept in sweep.combinations(axes):
+            batches.append(_play_seeds(args, out and sweep.folder(out, swept), swept))
             if batches[-1]["partial"]:
                 break
     if not batches:
         raise KeyboardInterrupt
-    numbers = sweep.merge(swept, batches)
+    numbers = sweep.merge(axes, batches)
     lines = sweep.format_summary(numbers)
     if out is None:
         lines.append("  use --out DIR for charts of these metrics")
@@ -253,6 +283,7 @@ def _command(scenario: str, what: Recipe, settings: Mapping[str, str]) -> str:
     """Return the command line that repeats a run."""
     words = ["lucid-netsim", "run", scenario, "--nodes", str(what.nodes), "--seed", str(what.seed)]
     words += ["--minutes", str(what.duration_ms // 60_000)]
+    words += ["--behaviour", what.behaviour] if what.behaviour else []
     for key, value in settings.items():
         words += ["--option", f"{key}={value}"]
     return shlex.join(words)

@@ -13,6 +13,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
         "run bootstrap --nodes 20 --minutes 20 --out report",
         "run churn --seeds 8 --option rate=50",
         "run churn --nodes 20 --option rate=5,20,50 --out sweep",
+        "run poot-collude --nodes 5,10 --behaviour mine.py",
         "run churn --example > mine.toml",
     ),
     "explain": ("explain gossip-cold-boot",),
@@ -37,6 +38,14 @@ def _count(text: str, least: int = 1) -> int:
     if not text.isdecimal() or int(text) < least:
         raise argparse.ArgumentTypeError(f"expected a whole number of at least {least}, got {text}")
     return int(text)
+
+
+def _sizes(text: str) -> tuple[int, ...]:
+    words = [word.strip() for word in text.split(",")]
+    # a leading zero suggests a thousands separator, as in 1,000
+    if len({*words}) < len(words) or any(word.startswith("0") for word in words[1:]):
+        raise argparse.ArgumentTypeError(f"expected a whole number, or different ones such as 5,12,30, got {text}")
+    return tuple(map(_count, words))
 
 
 def _minutes(text: str) -> float:
@@ -114,7 +123,16 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         help="use the consensus parameters and rules of this network file (default: mainnet's parameters)",
     )
     command.add_argument(
-        "--nodes", type=_count, metavar="N", help="number of nodes (default: 100, and fewer for clubs)"
+        "--nodes",
+        type=_sizes,
+        default=(),
+        metavar="N",
+        help="number of nodes, or a list to sweep, such as 5,12,30 (default: 100, and fewer for clubs)",
+    )
+    command.add_argument(
+        "--behaviour",
+        metavar="FILE",
+        help="run this Python file and test its strategies in a poot-* scenario; use only a file that you trust",
     )
     command.add_argument("--seed", type=int, metavar="S", help="random seed (default: 1)")
     command.add_argument(
@@ -132,7 +150,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         action="append",
         default=[],
         metavar="KEY=N",
-        help="set a scenario option; can be repeated. One option can list values to sweep, such as rate=5,20,50",
+        help="set a scenario option; can be repeated. Two options can list values to sweep, such as rate=5,20,50",
     )
     command.add_argument(
         "--out",

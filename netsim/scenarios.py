@@ -135,7 +135,7 @@ def recipe(
             raise InvalidPlanError(
                 f"{scenario.name} does not simulate {EVIDENCE[event]}: use a consensus scenario as the base"
             )
-    stored = {key: f"{value:f}".rstrip("0") if isinstance(value, float) else value for key, value in chosen.items()}
+    stored = {key: format_option(value) if isinstance(value, float) else value for key, value in chosen.items()}
     built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(stored.items())), plan)
     _check_late_faults(built)
     return built
@@ -185,6 +185,11 @@ def parse_option(key: str, text: str) -> float:
     if key not in DECIMAL_OPTIONS:
         raise UnknownScenarioError(f"the option {key} must be a whole number, not {text}")
     return float(text)
+
+
+def format_option(value: float) -> str:
+    """Format an option's value for `parse_option`, which reads no exponents."""
+    return f"{value:f}".rstrip("0") if isinstance(value, float) else str(value)
 
 
 def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, Any]:

@@ -230,8 +230,8 @@ class ConsensusObserver:
             "longest_gap_slots": max(0, *(later - earlier - 1 for later, earlier in pairwise(filled))),
             "forked": sum(block.slot <= begins for block in self.blocks.values()) - len(chain),
             "by_rank": {str(rank): count for rank, count in sorted(Counter(block.rank for block in chain).items())},
-            "server_share_blocks": round(sum(block.entity == server for block in chain) / max(1, len(chain)), 4),
-            "fallback_share": round(sum(block.rank == SERVER_RANK for block in chain) / max(1, len(chain)), 4),
+            "server_share_blocks": _share([block.entity == server for block in chain]),
+            "fallback_share": _share([block.rank == SERVER_RANK for block in chain]),
             "final_hour": min((node.participant.final.hour for node in self.honest), default=0),
             "final_lag_hours": {"p50": _percentile(lags, 50), "max": _percentile(lags, 100)},
             "finality_s": {"p50": _percentile(waits_s, 50), "max": _percentile(waits_s, 100)},
@@ -251,6 +251,10 @@ class ConsensusObserver:
 
     def _number(self, node: bytes) -> int:
         return self.society.ids.index(NodeId(node))
+
+
+def _share(hits: Sequence[bool]) -> float | None:
+    return round(sum(hits) / len(hits), 4) if hits else None
 
 
 def _percentile(numbers: Sequence[int], percent: int) -> int | None:

@@ -94,7 +94,7 @@ def _timeline(observer: ConsensusObserver) -> Figure:
     lag = Axis("epochs waiting for finality", 0, 1.1 * max([4, *(sample.slowest_lag for sample in samples)]))
     counts = Axis("nodes", 0, 1.1 * max(4, len(observer.society.ids)))
     stalled = [sample.epoch for sample in samples if sample.lag > USUAL_LAG]
-    caption = "Finality never fell behind"
+    caption = "Finality never fell behind" if samples else "No epoch ended"
     if stalled:
         caption = f"Finality was behind in {len(stalled)} of {len(samples)} epochs, first in epoch {stalled[0]}"
     panels = (
@@ -154,6 +154,8 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         (
             f"published: {ranks}{', ' if ranks else ''}{by_rank.get(SERVER_RANK, 0)} as fallback; "
             f"the first founder made {100 * numbers['server_share_blocks']:.1f} % of all blocks"
+            if numbers["blocks"]
+            else "no running node has a block"
         ),
     ]
     if spread["p50"] is not None:

@@ -35,21 +35,22 @@ def result(stage: GossipAttackStage, run: Run) -> dict[str, Any]:
     ledger = stage.measures
     began_s = _began_s(stage)
     under = [sample for sample in ledger.watched if sample.at_s >= began_s]
+    delivered = ledger.wanted - ledger.lost
     return {
         **common_fields(run, world, ledger.begun, stage.broken),
         "sybils": len(ledger.sybils),
         "messages": len(ledger.sent),
-        "copies": round(_received(stage) / max(1, ledger.wanted - ledger.lost) / BYTES, 3),
+        "copies": round(_received(stage) / delivered / BYTES, 3) if delivered else None,
         "deliveries_wanted": ledger.wanted,
         "deliveries_lost": ledger.lost,
         "delivery_ms": _spread(ledger.waits()),
         "victim_delivery_ms": _spread(ledger.waits(of_victim=True)),
-        "sybil_places_most": max((round(_share(sample), 4) for sample in under), default=0),
-        "sybil_places_end": round(_share(under[-1]), 4) if under else 0,
-        "thin_meshes_most": max((sample.thin for sample in under), default=0),
-        "thin_meshes_end": under[-1].thin if under else 0,
+        "sybil_places_most": max((round(_share(sample), 4) for sample in under), default=None),
+        "sybil_places_end": round(_share(under[-1]), 4) if under else None,
+        "thin_meshes_most": max((sample.thin for sample in under), default=None),
+        "thin_meshes_end": under[-1].thin if under else None,
         "delivery_ms_end": _spread(ledger.waits(of_end=True)),
-        "recovered_s": ledger.recovered_s(began_s),
+        "recovered_s": ledger.recovered_s(began_s) if under else None,
         "graylisted": sum(count for kind, count in world.facts.items() if kind.__name__ == "Graylisted"),
         "network": dict(sorted(world.counts.items())),
         "command": run.command,
@@ -107,15 +108,14 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         (
             f"{numbers['deliveries_lost']:,} of {numbers['deliveries_wanted']:,} deliveries of {numbers['messages']} "
             f"messages were lost (published: {published.lost})"
+            if numbers["deliveries_wanted"]
+            else "no message was published"
         ),
-        f"latency: {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (max){_published(published)}",
+        f"latency: {_format_latency(late)}{_published(published)}",
     ]
     if victim["p50"] is not None:
-        lines.append(
-            f"latency of the first publisher: {victim['p50']} ms (p50), {victim['p99']} ms (p99), "
-            f"{victim['max']} ms (max)"
-        )
-    if numbers["sybils"]:
+        lines.append(f"latency of the first publisher: {_format_latency(victim)}")
+    if numbers["sybils"] and numbers["sybil_places_end"] is not None:
         lines.append(
             f"Sybils held up to {100 * numbers['sybil_places_most']:.0f} % of the slots in honest meshes, and "
             f"{100 * numbers['sybil_places_end']:.0f} % at the end; up to {numbers['thin_meshes_most']} of "
@@ -123,14 +123,16 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
             f"and {numbers['thin_meshes_end']} at the end"
         )
         healed = "meshes did not recover" if back is None else f"meshes recovered after {back:g} s"
-        late = numbers["delivery_ms_end"]
-        lines.append(
-            f"{healed} (published: {published.recovered}); latency in the last half minute: {late['p50']} ms (p50), "
-            f"{late['p99']} ms (p99)"
-        )
-    lines.append(f"a node received {numbers['copies']:g} times the size of each delivered message")
+        late = _format_latency(numbers["delivery_ms_end"])
+        lines.append(f"{healed} (published: {published.recovered}); latency in the last half minute: {late}")
+    if numbers["copies"] is not None:
+        lines.append(f"a node received {numbers['copies']:g} times the size of each delivered message")
     lines.append(f"{numbers['events']:,} events in {numbers['wall_s']} s")
     return lines
+
+
+def _format_latency(percentiles: Mapping[str, int | None]) -> str:
+    return ", ".join(f"{ms} ms ({name})" for name, ms in percentiles.items() if ms is not None) or "not observed"
 
 
 def _published(published: PublishedOutcome) -> str:

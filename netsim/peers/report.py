@@ -107,11 +107,14 @@ def _format_desktops(of: Mapping[str, Any]) -> str:
     def took(name: str) -> str:
         return " and ".join("-" if ms is None else f"{ms / 1000:.1f} s" for ms in of[name].values())
 
+    if not of["sessions"]:
+        return "no desktop was shared"
+    returned = f"{of['came_again_known']} of {of['came_again']}" if of["came_again"] else "no"
     return (
         f"{of['found']} of {of['sessions']} guests found their host (p50 and p90: {took('found_ms')}); "
         f"{of['lines_broken']} connections broke, and {of['found_again']} moved hosts were found again within "
         f"{took('found_again_ms')}, {of['found_again_by_directory']} through the peer directory; {of['hours']} hours, "
-        f"{of['picture_mb']} MB of video; {of['came_again_known']} of {of['came_again']} returning guests had the "
+        f"{of['picture_mb']} MB of video; {returned} returning guests had the "
         f"address in their peer directory; {of['searches_unfinished']} searches outlasted their session, "
         f"{of['unfinished_both_online']} of them with both nodes online"
     )
@@ -132,6 +135,7 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
         lines += [f"> {broken['check']}, {where}: {broken['sentence']}", ""]
     latency = numbers["delivery_ms"]
     load = numbers["load"]
+    finished = numbers["look_ups"]
     shown = (
         ("virtual time", f"{numbers['virtual_s']:,.0f} of {run.recipe.duration_ms // 1000:,} s"),
         ("events", f"{numbers['events']:,} ({numbers['events_per_s']:,} per second of real time)"),
@@ -148,7 +152,7 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
             if latency["p50"] is None
             else ", ".join(f"{ms / 1000:g} s" for ms in latency.values()),
         ),
-        ("successful lookups", f"{numbers['look_ups_found']} of {numbers['look_ups']}"),
+        ("successful lookups", f"{numbers['look_ups_found']} of {finished}" if finished else "no lookup finished"),
         (
             "median lookup",
             f"{numbers['look_up_hops']:g} hops, {numbers['look_up_queries']:g} queries, {numbers['look_up_ms']:,g} ms"
@@ -190,6 +194,8 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     )
     brought += f", {lost} lost with their authors" if (lost := numbers["network"].get(LOST)) else ""
     summary = f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups found their node"
+    if not numbers["look_ups"]:
+        summary = "no lookup finished"
     if numbers["look_ups_found"]:
         summary += (
             f"; median {numbers['look_up_hops']} hops, {numbers['look_up_queries']} queries, {numbers['look_up_ms']} ms"

@@ -1,9 +1,11 @@
-"""Sweeps: one scenario run with several values of one option, and the key metrics against that option."""
+"""Sweeps: one scenario run with several values of one or two options, or at several sizes, and its key metrics."""
 
 import json
+import re
 from collections.abc import Mapping, Sequence
+from itertools import product
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, TypeAlias
 
 from netsim.catalogue import UnknownScenarioError, named
 from netsim.explain import describe_option
@@ -14,63 +16,102 @@ from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.metrics import Metric
 from netsim.results.run import capitalise, table, write_charts
 from netsim.results.verdict import HELD, INTERRUPTED, PASSING, PHRASES, describe_evidence, worst
+from netsim.scenarios import format_option, parse_option
 
 FILE: Final = "sweep.json"
+NODES: Final = "nodes"
+
+Axes: TypeAlias = Mapping[str, Sequence[float]]
+"""The swept options, then NODES if it is swept, each with ascending values. Charts show the first horizontally."""
 
 
-class OptionSweep(NamedTuple):
-    """An option and its values in ascending order."""
-
-    option: str
-    values: tuple[int, ...]
-
-
-def find(settings: Mapping[str, str]) -> OptionSweep | None:
-    """Return the option that has a list of values, if any. Raise UnknownScenarioError for an invalid list."""
+def find(settings: Mapping[str, str], sizes: Sequence[int]) -> Axes:
+    """Return the settings that have a list of values. Raise UnknownScenarioError for an invalid list."""
     lists = {name: text for name, text in settings.items() if "," in text}
-    if len(lists) > 1:
+    if NODES in lists:
+        raise UnknownScenarioError(f"the size is not an option: use --nodes {lists[NODES]}")
+    if len(lists) > 2:
         raise UnknownScenarioError(
-            f"a sweep varies one option: give a single value for all but one of {', '.join(lists)}"
+            f"a sweep varies at most two options: give a single value for all but two of {', '.join(lists)}"
         )
+    axes: dict[str, Sequence[float]] = {}
     for name, text in lists.items():
         words = [word.strip() for word in text.strip("[]").split(",")]
+        axes[name] = sorted({parse_option(name, word) for word in words if word})
         # a leading zero suggests a thousands separator, as in 60,000
-        if not all(word.isdecimal() and word == str(int(word)) for word in words) or len({*words}) < len(words):
+        if len(axes[name]) < len(words) or any(re.match(r"0\d", word) for word in words):
             raise UnknownScenarioError(
                 f"the option {name} must be a number, or different numbers such as {name}=5,20,50, not {text}"
             )
-        return OptionSweep(name, tuple(sorted(map(int, words))))
-    return None
+    return {**axes, NODES: sorted(sizes)} if len(sizes) > 1 else axes
 
 
-def folder(out: Path, sweep: OptionSweep, value: int) -> Path:
-    """Return a value's subdirectory in a sweep's output directory."""
-    return out / f"{sweep.option}-{value}"
+def combinations(axes: Axes) -> list[dict[str, float]]:
+    """Return the settings of each run. The first axis varies fastest."""
+    return [dict(zip(axes, reversed(values), strict=True)) for values in product(*reversed([*axes.values()]))]
 
 
-def merge(sweep: OptionSweep, batches: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return a sweep as JSON data, given the batch of each value. An interrupted sweep has fewer batches."""
-    is_partial = len(batches) < len(sweep.values) or batches[-1]["partial"]
+def options_of(settings: Mapping[str, float]) -> dict[str, str]:
+    """Return the swept options of one run as text, without its size."""
+    return {name: format_option(value) for name, value in settings.items() if name != NODES}
+
+
+def describe(settings: Mapping[str, float]) -> str:
+    """Format the swept settings of one run."""
+    return ", ".join(f"{name}={format_option(value)}" for name, value in settings.items())
+
+
+def folder(out: Path, settings: Mapping[str, float]) -> Path:
+    """Return a run's subdirectory in a sweep's output directory."""
+    return out / "-".join(f"{name}-{format_option(value)}" for name, value in settings.items())
+
+
+def merge(axes: Axes, batches: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """Return a sweep as JSON data, given the batch of each combination. An interrupted sweep has fewer batches."""
+    planned = combinations(axes)
+    option = next(iter(axes))
+    is_partial = len(batches) < len(planned) or batches[-1]["partial"]
     verdict = worst([batch["verdict"] for batch in batches] + [INTERRUPTED] * is_partial)
     return {
         "scenario": batches[0]["scenario"],
-        "nodes": batches[0]["nodes"],
+        "nodes": None if NODES in axes else batches[0]["nodes"],
         "seeds": batches[0]["seeds"],
-        "option": sweep.option,
+        "option": option,
+        "axes": dict(axes),
         "partial": is_partial,
         "ok": verdict in PASSING,
         "verdict": verdict,
-        "points": [{"value": value, **batch} for value, batch in zip(sweep.values, batches, strict=False)],
+        "points": [
+            {"value": settings[option], "settings": settings, **batch}
+            for settings, batch in zip(planned, batches, strict=False)
+        ],
     }
+
+
+def _curves(numbers: Mapping[str, Any]) -> dict[str, list[Mapping[str, Any]]]:
+    """Group the points that differ only on the first axis, by the description of their other settings."""
+    curves: dict[str, list[Mapping[str, Any]]] = {}
+    for point in numbers["points"]:
+        others = {name: value for name, value in point["settings"].items() if name != numbers["option"]}
+        curves.setdefault(describe(others), []).append(point)
+    return curves
+
+
+def _describe_axis(numbers: Mapping[str, Any], name: str) -> str:
+    return "number of nodes" if name == NODES else describe_option(named(numbers["scenario"]), name)
 
 
 def _metrics(numbers: Mapping[str, Any]) -> dict[str, Metric]:
     return {name: metric for point in numbers["points"] for name, metric in key_metrics(point).items()}
 
 
-def _table(numbers: Mapping[str, Any]) -> SummaryTable:
-    points = numbers["points"]
-    rows = [(numbers["option"], *(f"{point['value']:,}" for point in points), "")]
+def _tables(numbers: Mapping[str, Any]) -> list[SummaryTable]:
+    return [_table(numbers, others, points) for others, points in _curves(numbers).items()]
+
+
+def _table(numbers: Mapping[str, Any], others: str, points: Sequence[Mapping[str, Any]]) -> SummaryTable:
+    heading = numbers["option"] + (f" (with {others})" if others else "")
+    rows = [(heading, *(f"{point['value']:,}" for point in points), "")]
     for name, metric in _metrics(numbers).items():
         estimates = [point["figures"].get(name) for point in points]
         rows.append((metric.title, *(metric.format(one["mean"]) if one else "–" for one in estimates), metric.unit))
@@ -82,10 +123,9 @@ def _table(numbers: Mapping[str, Any]) -> SummaryTable:
 
 def _title(numbers: Mapping[str, Any]) -> str:
     seeds = len(numbers["seeds"])
-    return (
-        f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['points'])} values of {numbers['option']}, "
-        f"{seeds} seed{'s' if seeds > 1 else ''} each"
-    )
+    size = f"{numbers['nodes']} nodes, " if numbers["nodes"] else ""
+    axes = " by ".join(f"{len(values)} values of {name}" for name, values in numbers["axes"].items())
+    return f"{numbers['scenario']}, {size}{axes}, {seeds} seed{'s' if seeds > 1 else ''} each"
 
 
 def _notes(numbers: Mapping[str, Any]) -> list[str]:
@@ -93,7 +133,7 @@ def _notes(numbers: Mapping[str, Any]) -> list[str]:
     notes = []
     for point in numbers["points"]:
         failures = [f"seed {seed} failed {check}" for seed, check in point["broken"].items()]
-        notes += [f"{numbers['option']}={point['value']}: {line}" for line in (*describe_evidence(point), *failures)]
+        notes += [f"{describe(point['settings'])}: {line}" for line in (*describe_evidence(point), *failures)]
     if any(point["figures"].get("checkpoints_overdue", {}).get("mean") for point in numbers["points"]):
         notes.append("overdue checkpoints count with their wait so far, so those times to finality are lower bounds")
     if len(numbers["seeds"]) == 1:
@@ -102,70 +142,81 @@ def _notes(numbers: Mapping[str, Any]) -> list[str]:
 
 
 def _create_commands(numbers: Mapping[str, Any]) -> list[str]:
-    commands = {point["network_create"]: point["value"] for point in numbers["points"]}
+    commands = {point["network_create"]: describe(point["settings"]) for point in numbers["points"]}
     if len(commands) == 1:
         return [*commands]
-    return [f"{command}  # {numbers['option']}={value}" for command, value in commands.items()]
+    return [f"{command}  # {settings}" for command, settings in commands.items()]
 
 
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     """Return the lines for the terminal."""
     commands = [f"{page.TESTNET}: {command}" for command in _create_commands(numbers)]
-    return lines_of([f"{_title(numbers)}: {PHRASES[numbers['verdict']]}", _table(numbers), *_notes(numbers), *commands])
+    return lines_of(
+        [f"{_title(numbers)}: {PHRASES[numbers['verdict']]}", *_tables(numbers), *_notes(numbers), *commands]
+    )
+
+
+def _series(numbers: Mapping[str, Any], name: str, factor: float) -> tuple[Series, ...]:
+    """Return a line for each curve of a metric, dots for the runs that did not pass, and the intervals."""
+    lines = []
+    failed: dict[str, list[tuple[float, float]]] = {}
+    ends = []
+    for others, points in _curves(numbers).items():
+        passed: list[tuple[float, float]] = []
+        for point in (point for point in points if name in point["figures"]):
+            figure = point["figures"][name]
+            means = passed if point["ok"] else failed.setdefault(" ".join((point["verdict"], others)).strip(), [])
+            means.append((point["value"], factor * figure["mean"]))
+            if figure["seeds"] > 1 and figure["high"] is not None:
+                ends += [(point["value"], max(0.0, factor * figure[end])) for end in ("low", "high")]
+        lines.append(Series(others or "mean", "linked dots", passed))
+    dots = (Series(label, "dots", means) for label, means in sorted(failed.items()))
+    return tuple(series for series in (*lines, *dots, Series("95 % interval", "ranges", ends)) if series.points)
 
 
 def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     """Return one chart for each key metric, with its 95 % interval if there are several seeds."""
     option = numbers["option"]
-    label = f"{option}: {describe_option(named(numbers['scenario']), option)}"
+    label = f"{option}: {_describe_axis(numbers, option)}"
     axis = Axis(label if LETTER * len(label) < WIDTH else option)
-    failed = {point["value"]: point["verdict"] for point in numbers["points"] if point["verdict"] != HELD}
     charts = []
     for number, (name, metric) in enumerate(_metrics(numbers).items(), 1):
-        known = [(point["value"], point["figures"][name]) for point in numbers["points"] if name in point["figures"]]
-        means = [(value, metric.factor * one["mean"]) for value, one in known]
-        series = [Series("mean", "linked dots", [mean for mean in means if mean[0] not in failed])]
-        series += [
-            Series(verdict, "dots", [mean for mean in means if failed.get(mean[0]) == verdict])
-            for verdict in sorted({*failed.values()})
-        ]
-        if len(numbers["seeds"]) > 1:
-            bounded = [(value, one) for value, one in known if one["high"] is not None]
-            ends = [(value, max(0.0, metric.factor * one[end])) for value, one in bounded for end in ("low", "high")]
-            series.append(Series("95 % interval", "ranges", ends))
+        known = [point for point in numbers["points"] if name in point["figures"]]
         first, last = (
-            f"{metric.format(one['mean'])} at {option} = {value:,}" + (f" ({failed[value]})" if value in failed else "")
-            for value, one in (known[0], known[-1])
+            f"{metric.format(point['figures'][name]['mean'])} at {describe(point['settings'])}"
+            + ("" if point["verdict"] == HELD else f" ({point['verdict']})")
+            for point in (known[0], known[-1])
         )
-        panel = Panel(axis, Axis(metric.unit, 0), tuple(one for one in series if one.points))
+        panel = Panel(axis, Axis(metric.unit, 0), _series(numbers, name, metric.factor))
         charts.append(
-            Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}, {last}", (panel,))
+            Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}; {last}", (panel,))
         )
     return charts
 
 
 def write(out: Path, numbers: Mapping[str, Any]) -> None:
     """Write a sweep's results, table, charts and HTML page. Raise OSError if writing fails."""
-    option = numbers["option"]
     points = numbers["points"]
     (out / FILE).write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
     table(
         out / "sweep.csv",
         [
-            {option: point["value"], "verdict": point["verdict"], "metric": name, **point["figures"][name]}
+            {**point["settings"], "verdict": point["verdict"], "metric": name, **point["figures"][name]}
             for point in points
             for name in key_metrics(point)
         ],
     )
     charts = figures(numbers)
     write_charts(out, charts)
-    head, *rows = _table(numbers).rows
-    links = ", ".join(f'<a href="{option}-{point["value"]}/{page.NAME}">{point["value"]}</a>' for point in points)
+    links = "; ".join(
+        f'<a href="{folder(Path(), point["settings"]) / page.NAME}">{describe(point["settings"])}</a>'
+        for point in points
+    )
     parts = [
         f"<h1>{page.text(_title(numbers))}</h1>",
-        f"<p><code>{page.text(option)}</code>: {page.text(describe_option(named(numbers['scenario']), option))}.</p>",
-        f'<p class="answer{"" if numbers["ok"] else " broke"}">{capitalise(PHRASES[numbers["verdict"]].lower())}.</p>',
-        page.render_table(head, rows, 1),
+        *(f"<p><code>{name}</code>: {page.text(_describe_axis(numbers, name))}.</p>" for name in numbers["axes"]),
+        f'<p class="{page.answer_class(numbers)}">{capitalise(PHRASES[numbers["verdict"]].lower())}.</p>',
+        *(page.render_table(summary.rows[0], summary.rows[1:], 1) for summary in _tables(numbers)),
         f"<h2>Charts</h2>{page.render_chart_grid(page.render_charts(charts))}",
         page.render_list("Evidence", _notes(numbers)),
         f"<p>Reports of the individual values: {links}.</p>",
