@@ -245,6 +245,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the monthly traffic limit is nearly used up"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: WitnessDenies
+        expr: max without (code) (lucid_finding{code=~"witness[.]denying"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a witness keeps denying this node's work"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasUncredited
         expr: max without (code) (lucid_finding{code=~"replicas[.]uncredited"}) > 0
         for: 0m

@@ -99,6 +99,11 @@ def encode_work(work: Work) -> bytes:
     return work.storage.to_bytes(3, "big") + work.relay.to_bytes(3, "big") + work.uptime.to_bytes(2, "big")
 
 
+def decode_work(statement: bytes) -> Work:
+    """Return the work that a statement attests."""
+    return Work(*(int.from_bytes(statement[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8))))
+
+
 def statement_signable(network: Network, node: NodeId, epoch: int, following: Digest, encoded_work: bytes) -> bytes:
     """Return the bytes that a witness signs: domain ‖ node ‖ epoch u64 ‖ next epoch's root ‖ encoded values."""
     return domain("statement", network) + node + epoch.to_bytes(8, "big") + following + encoded_work
@@ -147,10 +152,7 @@ def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:
     indexes = [index for index in range(WITNESSES) if report.mask >> index & 1]
     for turn, index in enumerate(indexes):
         encoded_work = report.said[turn * _STATEMENT : (turn + 1) * _STATEMENT]
-        storage, relay, uptime = (
-            int.from_bytes(encoded_work[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8))
-        )
-        made.append((index, Work(storage, relay, uptime), encoded_work))
+        made.append((index, decode_work(encoded_work), encoded_work))
     return made
 
 

@@ -117,6 +117,7 @@ RULES: Final = (
     ),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
     AlertRule("TrafficLimited", Severity.WARNING, "the monthly traffic limit is nearly used up", ("traffic.limited",)),
+    AlertRule("WitnessDenies", Severity.WARNING, "a witness keeps denying this node's work", ("witness.denying",)),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
     AlertRule(
         "IdentityTwice", Severity.CRITICAL, "another process is running with this node's keys", ("identity.twice",)
@@ -148,6 +149,7 @@ OF_DAEMON: Final = frozenset(
         "UpgradeMissed",
         "ReplicasOwed",
         "TrafficLimited",
+        "WitnessDenies",
         "ReplicasUncredited",
         "IdentityTwice",
         "PartFails",

@@ -4,6 +4,7 @@ Source: docs/internals/protocol.md §4 to §8.
 """
 
 from collections import Counter
+from collections.abc import Collection
 from typing import Final
 
 from consensus.blocks.checkpoint import votes_per_mille
@@ -36,6 +37,8 @@ def chain_status(
     clocks: Clocks | None = None,
     home: Home | None = None,
     sync: OwnProblem | None = None,
+    *,
+    deniers: Collection[NodeId] = (),
 ) -> ChainStatus:
     """Return this node's view of the chain: slots, head, justified and final checkpoints, voters and next leader."""
     head = participant.head()
@@ -68,6 +71,7 @@ def chain_status(
         "clock_verdict": (ClockVerdict.ALONE if clocks is None else clocks.verdict).value,
         "clock_dissenters": {} if clocks is None else {node.hex(): ms for node, ms in clocks.dissenters.items()},
         "on_time": participant.is_on_time,
+        "denying_witnesses": sorted(node.hex() for node in deniers),
     }
     _add_own_view(status, participant, home, sync)
     return status
@@ -84,6 +88,7 @@ def _add_own_view(
     if home is not None:
         at = participant.next()[0].checkpoint
         shown = {node.hex() for node, _ in (*at.voters, *at.successors)} | status["clock_dissenters"].keys()
+        shown.update(status["denying_witnesses"])
         finality["names"] = {node: name for node, name in PeerNames(home.names).all().items() if node in shown}
     free = None if home is None else free_bytes(home.path)
     is_behind = participant.is_behind or participant.is_syncing

@@ -128,6 +128,7 @@ class StatusApi:
                 daemon.peer.clocks,
                 Home(daemon.control.home),
                 daemon.sync_problem(),
+                deniers=() if daemon.peer.witnessing is None else daemon.peer.witnessing.denials.deniers,
             ),
             "account": _account(daemon.chain),
             "release": RELEASE,

@@ -34,6 +34,9 @@ class ChainStatus(TypedDict):
     clock_verdict: Annotated[str, "The comparison with their clocks: agreed, outvoted, tied or alone."]
     clock_dissenters: Annotated[dict[str, int], "The members that disagree, each with the ms by which it is ahead."]
     on_time: Annotated[bool, "Whether the clock is accurate enough to propose and vote."]
+    denying_witnesses: NotRequired[
+        Annotated[list[Hex], "Witnesses that persistently deny work of this node that the others confirm."]
+    ]
 
 
 class OwnBalances(TypedDict):

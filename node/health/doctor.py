@@ -21,7 +21,7 @@ from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
-from node.health.finality import adoption_findings, finality_findings
+from node.health.finality import adoption_findings, finality_findings, name_members
 from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import restart_notice
 from node.home.data_directory import Home
@@ -131,6 +131,13 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
     if is_isolated:
         yield Finding("peers.none", ISOLATED)
     yield from finality_findings(status, is_isolated=is_isolated)
+    if chain is not None and (deniers := chain.get("denying_witnesses")):
+        yield Finding(
+            "witness.denying",
+            "work of this node that other witnesses confirm is persistently denied by "
+            f"{name_members(chain['finality'], deniers)}, which can lower its earnings: "
+            "ask the operator to run `lucid-node doctor`, and tell the other members if it continues",
+        )
     if status.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
     if "traffic" in status and (traffic := status["traffic"])["shedding"] != "none":

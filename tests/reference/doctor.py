@@ -464,6 +464,12 @@ CODES: Final = {
             "Restart it. If the finding remains, the founder or the voters repeat `lucid-node network upgrade`.",
         ),
         (
+            "witness.denying",
+            WARN,
+            "The named witness persistently denies work of this node that the others confirm.",
+            "Ask its operator to run `lucid-node doctor`. Tell the other members if it continues.",
+        ),
+        (
             "traffic.limited",
             WARN,
             "The node is near its monthly traffic limit and accepts no replicas.",

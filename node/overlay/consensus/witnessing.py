@@ -25,6 +25,7 @@ from consensus.members.report import (
     MB_MAX,
     SignedReport,
     assemble,
+    decode_work,
     report_signable,
     sign_statement,
     statement_signable,
@@ -37,6 +38,7 @@ from consensus.replicas import deposits
 from consensus.signing import KeyPair
 from node.overlay.consensus.agreement import Agreement
 from node.overlay.consensus.claims import Claims, Rows
+from node.overlay.consensus.denials import DenialWatch
 from node.overlay.consensus.witness_frames import (
     SAMPLED,
     SEGMENTS,
@@ -86,6 +88,9 @@ BEGUN_PER_MILLE: Final = 20
 
 REPORTED_PER_MILLE: Final = 40
 """When a node reports on the previous epoch, in thousandths of the epoch."""
+
+JUDGED_PER_MILLE: Final = 900
+"""When a node judges its witnesses of the previous epoch. Their own reports are in blocks by then."""
 
 
 class WitnessObservation(NamedTuple):
@@ -155,6 +160,11 @@ class WitnessProtocol:
         """Request counts by witness, epoch and kind."""
         self._reading: dict[int, tuple[NodeId, int, list[ReplicaEvidence]]] = {}
         self._ref = 0
+        self.denials = DenialWatch()
+        self._stated: dict[NodeId, Work | None] = {}
+        """What each of our witnesses stated about the previous epoch, until it is judged."""
+        self._claimed_mb = 0
+        """The storage that we claimed for the previous epoch."""
 
     # ------------------------------------------------------------------ time
 
@@ -184,6 +194,9 @@ class WitnessProtocol:
                 return self._begin(now)
             case (_, "report"):
                 return self._report(now)
+            case (_, "judge", int(epoch)):
+                self._judge_witnesses(epoch)
+                return []
             case (_, "look", int(turn), bytes(node)):
                 return self._check(turn, NodeId(node))
             case _:
@@ -196,6 +209,8 @@ class WitnessProtocol:
         self._targets.clear()
         self._reading.clear()
         self._asked = {exchange: request for exchange, request in self._asked.items() if request.epoch >= epoch - 1}
+        claim = self.claims.of(epoch - 1)
+        self._claimed_mb = 0 if claim is None else sum(claim.sizes) // MB
         out += self.claims.forget(epoch)
         self._served = {key: count for key, count in self._served.items() if key[1] >= epoch}
         at = self._checkpoint(epoch)
@@ -438,11 +453,21 @@ class WitnessProtocol:
         if at is None or key is None or not drawn:
             return out
         out.append(Noted(ReportMade(epoch, len(statements), len(drawn))))
+        works = {index: decode_work(statement) for index, statement in statements.items()}
+        self._stated = {witness: works.get(index) for index, witness in enumerate(drawn)}
+        out.append(self._at(self._epoch, JUDGED_PER_MILLE, "judge", epoch))
         if len(statements) < statements_needed(at.rules, len(drawn)) or self.claims.of(self._epoch) is None:
             return out
         report = assemble(self.me, epoch, self.claims.root(self._epoch), statements)
         signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.spec.network)))
         return [*out, *self._agreement.submit(now, signed)]
+
+    def _judge_witnesses(self, epoch: int) -> None:
+        head = self._participant.head()
+        proven = {node: report.work for (reported, node), report in head.happened.reports.items() if reported == epoch}
+        self.denials.judge(self._stated, self._claimed_mb, proven)
+        self.denials.retain(head.checkpoint.registry.members)
+        self._stated = {}
 
     def _key_of(self, epoch: int) -> KeyPair | None:
         """Return the signing key that this node registered for the era of an epoch, or None."""

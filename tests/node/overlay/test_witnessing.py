@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.calendar import Timeline
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.members.report import sign_statement, statement_signable, witnesses
@@ -21,6 +22,9 @@ from consensus.replicas.deposits import Deposit, Receipt, prove_segments, signab
 from netsim.consensus.network import ConsensusOnlyNode, SharedConsensusSetup
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
+from node.alerts.rules import evaluate_rules
+from node.daemon.chain_status import chain_status
+from node.health.doctor import status_findings
 from node.overlay.consensus.claims import Claims
 from node.overlay.consensus.witness_frames import (
     SEGMENTS,
@@ -116,6 +120,8 @@ class Observer(ConsensusOnlyNode):
                 return self._read(self.witnessing.on_frame(now, peer, question, exchange))
             case Failed(_, Channel.WITNESS, exchange):
                 return self.to_actions(self.witnessing.on_failed(exchange))
+            case TimerFired(("witness", "look", *_)) if self.lie == "attests nothing":
+                return []
             case TimerFired(key) if key[0] == "witness":
                 return self._read(self.witnessing.on_timer(now, key))
             case _:
@@ -488,3 +494,17 @@ def test_witness_request_opens_an_exchange() -> None:
     assert isinstance(sent, Send)
     assert sent.channel is Channel.WITNESS
     assert sent.exchange > 0
+
+
+def test_witness_that_earns_but_attests_nothing_is_named_in_an_alert(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.overlay.consensus.denials.NAMED_FROM", 2)
+    seen = simulate("attests nothing", epochs=5)
+    machines: list[Any] = [node.machine for node in seen.world.nodes]
+    denier = seen.society.ids[-1]
+    assert [machine.witnessing.denials.deniers for machine in machines] == [{denier}] * 4 + [set()]
+    assert machines[0].witnessing._claimed_mb == HELD * SIZE // 1_000_000
+    calendar = Timeline(Millis(0), MAINNET.slot_ms, MAINNET.hour_slots, MAINNET.era_hours)
+    status: Any = {"chain": chain_status(machines[0].participant, calendar, seen.world.now, deniers={denier})}
+    findings = {finding.code: finding.mend for finding in status_findings(status)}
+    assert denier.hex()[:12] in findings["witness.denying"]
+    assert [alert.alert for alert in evaluate_rules({}, findings, Millis(0), Millis(1))[1]] == ["WitnessDenies"]
