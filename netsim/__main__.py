@@ -1,6 +1,6 @@
 """The commands of lucid-netsim. Their arguments are defined in netsim.arguments.
 
-Exit codes: 0 all invariants held, 1 an invariant was violated or the run is inconclusive, 2 usage error or invalid
+Exit codes: 0 nothing failed, 1 an invariant was violated or the run is inconclusive, 2 usage error or invalid
 fault plan, 3 temporary failure (interrupted, or output not writable), 4 internal error.
 """
 

@@ -73,7 +73,7 @@ def parser(does: Handlers) -> argparse.ArgumentParser:
             "The same seed always produces the same run."
         ),
         epilog=(
-            "Exit codes: 0 all invariants held; 1 an invariant was violated, or the run is inconclusive; "
+            "Exit codes: 0 nothing failed; 1 an invariant was violated, or the run is inconclusive; "
             "2 usage error or invalid fault plan; 3 temporary failure; 4 internal error."
         ),
     )

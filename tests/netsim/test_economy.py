@@ -296,6 +296,29 @@ def test_two_friends_that_inflate_each_other_stay_within_target(members: int) ->
     assert led <= target(work)
 
 
+SHORT_EPOCHS = {"hour_slots": 3, "report_slots": 6, "rules": 3}
+
+
+def test_steady_state_excludes_the_start_up_and_an_absence_helps_only_colluders() -> None:
+    options = {"colluders": 2, "tactic": 1, "away": 0, "gone_h": 168, "window_hours": 24, **SHORT_EPOCHS}
+    (row,) = rows("poot-collude", 5, 6 * 268, **options)
+    (early,) = rows("poot-collude", 5, 6 * 168, **options | {"gone_h": 0})
+    assert (early.steady_ratio, early.ratio) == (None, pytest.approx(row.startup_ratio, abs=0.05))
+    assert (row.slots, row.ratio) == (3 * 100, row.steady_ratio)
+    assert row.steady_ratio > 3 * max(row.startup_ratio, row.steady_control_ratio)
+
+
+def test_control_is_the_same_network_with_an_honest_operator() -> None:
+    (honest,), (split,) = (rows("poot-split", 5, 300, n=n, **SHORT_EPOCHS) for n in (1, 5))
+    assert split.startup_control_ratio == honest.ratio != split.ratio
+
+
+def test_colluders_and_their_victims_follow_the_option_away() -> None:
+    present, absent = (rows("poot-collude", 5, 300, tactic=1, away=away, **SHORT_EPOCHS)[0] for away in (0, 30))
+    assert present.misses == 0
+    assert present.reports > absent.reports
+
+
 def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str]) -> None:
     for scenario, option in (("poot-rank17", "rule=2"), ("poot-split", "n=4"), ("poot-censor", "identities=5")):
         for seed in ("1", "2", "3"):
@@ -303,7 +326,7 @@ def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str
             assert main(["run", scenario, *words]) == int(scenario != "poot-rank17")
             said = capsys.readouterr().out.splitlines()[0]
             assert said.endswith(
-                "compared" if scenario == "poot-rank17" else "too few slots for a significant result"
+                "NOT JUDGED" if scenario == "poot-rank17" else "too few slots for a significant result"
             ), said
 
 
@@ -402,7 +425,7 @@ def test_every_economy_scenario_can_be_staged() -> None:
     for name in names:
         made = stage(recipe(named(name), 30, 1, None, {}, Plan()))
         assert made.cases
-        assert made.slots == 7 * 24 * SIZE
+        assert made.slots == 14 * 24 * SIZE
         assert NodeId(made.cases[0].operators[0].name.encode()) == b"server"
         assert made.cases[0].operators[0].strategy is HONEST
 

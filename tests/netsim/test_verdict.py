@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from netsim.catalogue import SCENARIOS
 from netsim.consensus.scenarios import own_faults
 from netsim.engine.faults import InvalidPlanError, Plan, parse
 from netsim.replicas.durability import InvalidOptionsError
+from netsim.results import sweep
 from netsim.results.chart import read, share_of, stroke_of, with_limits
 from netsim.results.significance import share_interval, trials_needed
 from netsim.scenario_kinds import Instrumentation, kind_of
@@ -65,13 +67,15 @@ def test_at_club_sizes_a_scenario_is_refused_or_has_its_attackers_and_faults(nam
         ("eclipse", "adversaries=250"),
     ],
 )
-def test_share_below_one_node_is_refused_with_the_value_that_works(name: str, fix: str, run: Run) -> None:
+def test_share_below_one_node_is_refused_and_a_default_is_fitted(name: str, fix: str, run: Run) -> None:
     words = (name, "--nodes", "4", *(SHORT if name.startswith("agree") else ("--minutes", "14")))
+    option, value = fix.split("=")
     for more in ((), ("--seeds", "2")):
-        code, result = run(*words, *more)
+        code, result = run(*words, *more, "--option", f"{option}=10")
         assert code == 2
         assert f"--option {fix}" in result["error"]
-    code, result = run(*words, "--option", fix)
+    code, result = run(*words)
+    assert result["options"][option] == int(value)
     assert (code, result["verdict"], result["affected"]["nodes"]) == (0, "held", 1)
 
 
@@ -214,7 +218,10 @@ def test_sweep_charts_the_result_against_the_option(run: Run) -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (("dead=25,50", "slot_s=60,120"), "a sweep varies one option"),
+        (("dead=25,50", "slot_s=60,120", "rules=1,2"), "at most two options"),
+        (("nodes=4,5",), "use --nodes 4,5"),
+        (("rules=1,2.5",), "must be a whole number"),
+        (("dead=25,25.0",), "different numbers such as"),
         (("slot_ms=60,000",), "different numbers such as"),
         (("dead=25,25",), "different numbers such as"),
         (("dead=10,50",), "less than one node"),
@@ -234,6 +241,33 @@ def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait
     assert (code, result["verdict"], result["checkpoints_overdue"]) == (1, "inconclusive", 1)
     final, overdue = next(figure for figure in read(Path("out")) if figure.name == "finality").panels[0].series
     assert [sum(count for _, count in one.points) for one in (final, overdue)] == [result["checkpoints_final"], 1]
+
+
+def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run) -> None:
+    words = (
+        "poot-baseline",
+        "--minutes=90",
+        "--option=hour_slots=3",
+        "--option=era_hours=3",
+        "--option=report_slots=6",
+    )
+    code, result = run(*words, "--nodes=4,3", "--option=away=0.5,30", "--option=rules=1,2")
+    assert (code, result["verdict"]) == (0, "not judged")
+    ran = [(point["nodes"], point["options"]["rules"], point["options"]["away"]) for point in result["points"]]
+    assert ran == [*product((3, 4), (1, 2), (0.5, 30))]
+    assert len({sweep.folder(Path(), point["settings"]) for point in result["points"]}) == 8
+    curves = sweep.figures(result)[0].panels[0].series
+    assert [curve.label for curve in curves] == [f"rules={rules}, nodes={nodes}" for nodes, rules, _ in ran[::2]]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    ['gone = [{nodes = [2], at = "1h"}]', 'churn = [{at = "4m", until = "241s", session_ms = "300d", down_ms = "1m"}]'],
+)
+def test_fault_that_never_happens_is_not_hidden_by_another(fault: str, run: Run) -> None:
+    Path("mine.toml").write_text(f'{OVERLAY}[faults]\ncrash = [{{node = 3, at = "2m", down_ms = "20s"}}]\n{fault}\n')
+    code, result = run("mine.toml")
+    assert (code, result["verdict"], len(result["faults_skipped"])) == (0, "not judged", 1)
 
 
 def test_sweep_marks_the_values_that_failed(run: Run) -> None:
