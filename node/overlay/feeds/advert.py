@@ -26,6 +26,8 @@ LEAVING = "L"
 """The flag of a node that is leaving the network, so that nobody should rely on its replicas."""
 ADMITTED_ONLY = "A"
 """The flag of an owner whose replicas only admitted members may store."""
+REASONS = "R"
+"""The flag of a node that can decode the reasons for which an owner is denied space."""
 
 
 @dataclass(frozen=True, slots=True)

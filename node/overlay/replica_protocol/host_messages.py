@@ -7,6 +7,7 @@ identified by its root.
 Source: docs/internals/protocol.md §4, docs/internals/architecture.md.
 """
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from consensus.ids import Digest, Millis, Network, NodeId
@@ -85,6 +86,21 @@ class StoragePolicy(NamedTuple):
     leaving: frozenset[NodeId] = frozenset()
     is_current: bool = False
     """Whether it follows a recent final checkpoint. Existing replicas are moved only then."""
+    contributors: frozenset[NodeId] | None = None
+    """The nodes that witnesses have seen storing replicas. None without a chain, where all nodes count as such."""
+    owner_limits: Mapping[NodeId, int] = {}
+    """The most bytes that this node's volunteer stores for certain owners."""
+    told_reasons: frozenset[NodeId] = frozenset()
+    """The nodes that can decode all of SPACE_REFUSALS."""
+
+    def is_established(self, node: NodeId) -> bool:
+        """Return whether a node is admitted or contributing, and not excluded."""
+        is_contributing = self.contributors is None or node in self.contributors
+        return node not in self.excluded and (is_contributing or node in self.admitted)
+
+    def shares_allowance(self, owner: NodeId) -> bool:
+        """Return whether an owner has no space of its own on this node."""
+        return not self.is_established(owner) and owner not in self.owner_limits
 
     def permits(self, owner: NodeId, holder: NodeId) -> bool:
         """Return whether a node may store an owner's replicas."""

@@ -54,6 +54,18 @@ class OfferAnswer(IntEnum):
     """By the candidate's clock, the deposit's slot is in the future."""
     OTHER_SEED = 9
     """The candidate's chain has a different seed for that slot."""
+    EXCLUDED = 10
+    """The voters have excluded the owner."""
+    LIMITED = 11
+    """The candidate's volunteer has limited or refused the owner."""
+    NOT_CONTRIBUTING = 12
+    """The allowance of the owners that are neither admitted nor contributing is used up."""
+
+
+SPACE_REFUSALS: Final = frozenset(
+    {OfferAnswer.FULL, OfferAnswer.EXCLUDED, OfferAnswer.LIMITED, OfferAnswer.NOT_CONTRIBUTING}
+)
+"""The answers that deny an owner space. Releases up to 0.4.0 can decode only FULL."""
 
 
 class SignedReceipt(NamedTuple):

@@ -14,7 +14,7 @@ When the network changes its number of copies, the "short" rows follow one by on
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError, encode
@@ -126,6 +126,16 @@ def read_held(key: RowKey, row: bytes | None) -> HeldReplica | None:
             return HeldReplica(Digest(root), Digest(chunk), size, NodeId(owner))
         case _:
             return None
+
+
+def read_owner_bytes(rows: Iterable[tuple[RowKey, bytes]]) -> dict[NodeId, int]:
+    """Parse the rows with the bytes held for each owner, leaving out damaged ones."""
+    owner_bytes = {}
+    for key, row in rows:
+        match key, read_fields(row):
+            case (_, bytes(owner)), [int(size)]:
+                owner_bytes[NodeId(owner)] = size
+    return owner_bytes
 
 
 def read_fields(row: bytes | None) -> list[object]:

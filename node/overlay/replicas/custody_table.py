@@ -19,7 +19,7 @@ from node.overlay.replicas.custody_index import (
     Totals,
     footprint,
     load_custody,
-    read_fields,
+    read_owner_bytes,
     read_totals,
     rebuild,
     stored_footprint,
@@ -66,12 +66,7 @@ class CustodyTable(Mapping[Digest, Custody]):
         if read_totals(self.rows.get(HOLDINGS, TOTALS)) is None:
             actions += [write for writes in rebuild(self.rows, self._me, self._network) for write in writes]
         self.totals = read_totals(self.rows.get(HOLDINGS, TOTALS)) or Totals()
-        for key, row in walk(self.rows, HOLDINGS, ("owner",)):
-            match key, read_fields(row):
-                case (_, bytes(owner)), [int(size)]:
-                    self.owner_bytes[NodeId(owner)] = size
-                case _:
-                    pass
+        self.owner_bytes |= read_owner_bytes(walk(self.rows, HOLDINGS, ("owner",)))
         if self.totals.chunks <= self._limits.watched_max:
             for _, row in walk(self.rows, TABLE, ("at",)):
                 if (custody := load_custody(row, self._me, self._network, now)) is None:

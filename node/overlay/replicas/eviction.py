@@ -1,4 +1,4 @@
-"""Handing over replicas when a storage node reduces its capacity or leaves permanently.
+"""Handing over replicas when a storage node reduces its capacity, limits an owner or leaves permanently.
 
     KeepAtMost ── each epoch, while over the limit ──→ the replica is offered to the next node in its order
                                                     └→ enough others are seen to hold the chunk ──→ released
@@ -25,9 +25,12 @@ from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import RowCursor
+from node.overlay.tenancy.excess import Excess, HandoverState
 
 ENOUGH: Final = 2
 """The number of other holders required to release a replica even when the disk is full."""
+_SEARCHED: Final = 8
+"""The index rows read for each free place in memory, since a limited owner's replicas may be few among many."""
 
 
 class Evictor:
@@ -53,11 +56,32 @@ class Evictor:
         self._release = release
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
+    def excess(self) -> Excess:
+        """Return the bytes above the offered space and above the limits for owners."""
+        return Excess(self._taking.excess(), self._custodies.owner_bytes, self._register.policy.owner_limits)
+
+    def progress(self) -> tuple[int, list[HandoverState]]:
+        """Return the bytes to hand over, and the states of those replicas that are in memory."""
+        return self.excess().size, sorted({self._state(custody) for custody in self._surplus(self.excess())})
+
+    def _state(self, custody: Custody) -> HandoverState:
+        register, owner = self._register, custody.deposit.owner
+        if self._is_replaced(custody):
+            return HandoverState.CONFIRMING
+        if self._custodies.may_be_deleted(custody):
+            return HandoverState.REBUILT
+        if custody.copying:
+            return HandoverState.TRANSFERRING
+        if any(node not in custody.ring and register.is_lasting(owner, node) for node in register.entities):
+            return HandoverState.NOT_ACCEPTED
+        return HandoverState.NO_SUCCESSOR
+
     def on_bound(self, now: Millis, order: KeepAtMost) -> list[Action]:
         """Apply a new limit on the bytes stored for other nodes."""
         self._taking.most = min(order.size, self._limits.quota_bytes)
         self._watch_more(now)
-        needed = self._release_surplus(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
+        over_quota = Excess(self._taking.excess(), {}, {})  # an owner's limit never justifies fewer copies
+        needed = self._release_surplus(over_quota, lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
         return [*needed, *self.on_epoch(now)]
 
     def on_epoch(self, now: Millis) -> list[Action]:
@@ -76,9 +100,9 @@ class Evictor:
                 return True
             return is_announced and has_lasting_copies(self._register, custody, proved_since=proved_since)
 
-        actions = self._release_surplus(may_go)
+        actions = self._release_surplus(self.excess(), may_go)
         self._watch_more(now)
-        for custody in self._surplus():
+        for custody in self._surplus(self.excess()):
             if _live(custody) >= self._copies_needed(custody) or (
                 is_leaving and has_lasting_copies(self._register, custody)
             ):
@@ -94,31 +118,36 @@ class Evictor:
     def _watch_more(self, now: Millis) -> None:
         """Start challenges for enough chunks to cover the excess: only they can show a replica is safe elsewhere."""
         custodies = self._custodies
-        excess = self._taking.excess()
-        if excess <= 0 or not custodies.is_partial:
+        excess = self.excess()
+        if not excess.size or not custodies.is_partial:
             return
-        excess -= sum(custody.deposit.size for custody in custodies.watched.values() if custody.mine >= 0)
+        for watched in custodies.watched.values():
+            if watched.mine >= 0:
+                excess.deduct(watched.deposit.owner, watched.deposit.size)
         space = self._limits.watched_max * 3 // 4 - len(custodies.watched)  # the rest is for samples and new chunks
-        for key, row in self._next.take(space) if excess > 0 and space > 0 else ():
+        for key, row in self._next.take(space * _SEARCHED) if excess.size and space > 0 else ():
             held = read_held(key, row)
-            custody = None if held is None else custodies.get(held.chunk)
-            if custody is not None and excess > 0 and custodies.watch(custody, now):
-                excess -= custody.deposit.size
+            if held is None or held.chunk in custodies.watched or not excess.includes(held.owner):
+                continue
+            if (custody := custodies.get(held.chunk)) is not None and custodies.watch(custody, now):
+                excess.deduct(held.owner, held.size)
+                space -= 1
+            if not space or not excess.size:
+                self._next.after = key
+                return
 
-    def _release_surplus(self, may_go: Callable[[Custody], bool]) -> list[Action]:
-        return [action for custody in list(self._surplus(may_go)) for action in self._release(custody)]
+    def _release_surplus(self, excess: Excess, may_go: Callable[[Custody], bool]) -> list[Action]:
+        return [action for custody in list(self._surplus(excess, may_go)) for action in self._release(custody)]
 
-    def _surplus(self, may_go: Callable[[Custody], bool] = lambda _custody: True) -> Iterator[Custody]:
+    def _surplus(self, excess: Excess, may_go: Callable[[Custody], bool] = lambda _custody: True) -> Iterator[Custody]:
         """Yield enough replicas to cover the excess, starting with those that have the most other holders."""
-        excess = self._taking.excess()
-        if excess <= 0:
+        if not excess.size:
             return
         held = [custody for custody in self._custodies.watched.values() if custody.mine >= 0 and may_go(custody)]
         for custody in sorted(held, key=lambda candidate: (-_live(candidate), candidate.deposit.chunk)):
-            if excess <= 0:
-                return
-            excess -= custody.deposit.size
-            yield custody
+            if excess.includes(custody.deposit.owner):
+                excess.deduct(custody.deposit.owner, custody.deposit.size)
+                yield custody
 
 
 def _live(custody: Custody) -> int:

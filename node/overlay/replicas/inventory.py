@@ -12,7 +12,7 @@ from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Discard, Place, SignedCustody
 from node.overlay.replica_protocol.index_pages import page_prefix
-from node.overlay.replica_protocol.replica_frames import SignedReceipt
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt
 from node.overlay.replicas.custody import TABLE, Custody, encode_deposit_file, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
@@ -21,6 +21,7 @@ from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import RowKey, walk
+from node.overlay.tenancy.allowances import SharedAllowance
 
 
 class Moves(NamedTuple):
@@ -134,6 +135,19 @@ class Inventory:
     def held(self) -> tuple[int, int]:
         """Return the number and total size of the replicas held for others."""
         return self.totals.held, self.totals.held_bytes
+
+    def owner_bytes(self) -> dict[NodeId, int]:
+        """Return the bytes held for each owner."""
+        return dict(self._custodies.owner_bytes)
+
+    def shared_allowance(self) -> tuple[int, int]:
+        """Return the used and total bytes for new replicas of owners that are neither admitted nor contributing."""
+        used = self._taking.allowances.used(SharedAllowance.NEW, self._custodies.owner_bytes)
+        return used, SharedAllowance.NEW.part_of(self._taking.most)
+
+    def refusals(self) -> dict[NodeId, OfferAnswer]:
+        """Return the storage nodes that deny space to our own chunks, each with its reason."""
+        return {node: answer for node, answer in self._placing.refusals.items() if node in self._register.entities}
 
     def count_scarce(self) -> tuple[int, int]:
         """Return how many replicas held here are the only copy, and how many others are under-replicated."""

@@ -21,6 +21,7 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED, accept
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, Verify
 from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched
 from node.overlay.replica_protocol.replica_frames import (
+    SPACE_REFUSALS,
     OfferAnswer,
     ReplicaOffer,
     SignedReceipt,
@@ -33,6 +34,7 @@ from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import span
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.tenancy.allowances import OwnerAllowances, SpaceRequest
 
 LEAST_SHARE: Final = 4
 """However large the network is, an owner may fill the capacity divided by this."""
@@ -96,6 +98,7 @@ class OfferHandler:
         self._verify = verify
         self._seed_at = seed_at
         self._has_room = has_room
+        self.allowances = OwnerAllowances(custodies.rows, register)
         self.most = limits.quota_bytes
         """The current limit on bytes held for others. It never exceeds the quota."""
         self._transfers: dict[Digest, Transfer] = {}
@@ -107,11 +110,16 @@ class OfferHandler:
         """The bytes held or being fetched."""
         return self._custodies.totals.held_bytes + sum(transfer.deposit.size for transfer in self._transfers.values())
 
-    def _allowance(self, owner: NodeId) -> int:
-        """Return the bytes that an owner may still send."""
+    def _promised(self) -> Counter[NodeId]:
+        """Return the bytes of each owner that are held or being fetched."""
         promised = Counter(self._custodies.owner_bytes)
         for transfer in self._transfers.values():
             promised[transfer.deposit.owner] += transfer.deposit.size
+        return promised
+
+    def _allowance(self, owner: NodeId) -> int:
+        """Return the bytes that an owner may still send."""
+        promised = self._promised()
         others = self._register.entities.keys() - {self._me, owner}
         return allowance(self.most, self._limits.owner_bytes, owner, others, promised)
 
@@ -155,7 +163,12 @@ class OfferHandler:
             deposit, holders = self._read(peer, frame, slot)
         except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
-        answer = self._answer(peer, deposit, frame.j, holders, slot)
+        first, _ = accepted_opening_range(slot // self._limits.hour_slots, self._limits.hour_slots)
+        nodes = [receipt.holder for receipt, _ in holders]
+        request = SpaceRequest(deposit.owner, deposit.size, peer, nodes, is_old=deposit.opened < first)
+        answer = self._answer(request, deposit, frame.j, holders, slot)
+        if answer in SPACE_REFUSALS and peer not in self._register.policy.told_reasons:
+            answer = OfferAnswer.FULL
         actions: list[Action] = [Send(peer, Channel.REPLICAS, reply(answer), exchange)]
         custody = self._custodies.peek(deposit.chunk)
         if (
@@ -165,6 +178,7 @@ class OfferHandler:
         if answer is OfferAnswer.YES and deposit.chunk not in self._transfers:
             row = incoming_row(frame.deposit, frame.signature, frame.j, peer)
             actions[:0] = self._custodies.rows.put(TABLE, ("in", deposit.chunk), row)
+            actions[:0] = self.allowances.draw(request, self._promised())
             actions.append(self._start(now, deposit, frame, peer, holders))
         return actions
 
@@ -195,8 +209,14 @@ class OfferHandler:
         return deposit, tuple(holders)
 
     def _answer(
-        self, peer: NodeId, deposit: Deposit, j: int, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
+        self,
+        request: SpaceRequest,
+        deposit: Deposit,
+        j: int,
+        holders: tuple[tuple[Receipt, SignedReceipt], ...],
+        slot: int,
     ) -> OfferAnswer:
+        peer = request.sender
         limits = self._limits
         register = self._register
         custody = self._custodies.peek(deposit.chunk)
@@ -215,9 +235,8 @@ class OfferHandler:
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
         if any(register.entity(other) == entity for other in others):
             return OfferAnswer.SAME_ENTITY
-        arriving = deposit.size + sum(transfer.deposit.size for transfer in self._transfers.values())
-        if deposit.size > self._allowance(deposit.owner) or not self._has_room(arriving):
-            return OfferAnswer.FULL
+        if (refusal := self._space_refusal(request)) is not None:
+            return refusal
         untimely = self._untimely(deposit, holders, slot)  # checked late, as it makes the owner create a new deposit
         if untimely is not None:
             return untimely
@@ -225,6 +244,15 @@ class OfferHandler:
         if len(self._transfers) >= limits.incoming_max or from_peer >= limits.incoming_peer_max:
             return OfferAnswer.BUSY
         return OfferAnswer.YES
+
+    def _space_refusal(self, request: SpaceRequest) -> OfferAnswer | None:
+        """Return why there is no space for a replica, or None if there is."""
+        if (refusal := self.allowances.refusal(request, self.most, self._promised())) is not None:
+            return refusal
+        arriving = request.size + sum(transfer.deposit.size for transfer in self._transfers.values())
+        if request.size > self._allowance(request.owner) or not self._has_room(arriving):
+            return OfferAnswer.FULL
+        return None
 
     def _untimely(
         self, deposit: Deposit, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int

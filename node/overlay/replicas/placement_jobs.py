@@ -113,6 +113,8 @@ class PlacementJobs:
         """Candidates that did not answer their last offer."""
         self._unplaced: dict[Digest, None] = {}
         """Watched chunks for which the last job found no holder."""
+        self.refusals: dict[NodeId, OfferAnswer] = {}
+        """The nodes that have denied space to our own chunks and accepted none since."""
         self._retry_at = NEVER
         self._retry_ms = limits.retry_ms
         self._has_new_candidate = False
@@ -312,6 +314,8 @@ class PlacementJobs:
         del self._exchanges[exchange]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
+        if custody.owned:
+            self._note_answer(peer, answer)
         if job.stage is _Stage.ASKING and answer in {OfferAnswer.YES, OfferAnswer.HELD}:
             custody.owner_until = Millis(now + self._limits.transfer_ms)
             return self.drop(now, key)
@@ -327,6 +331,12 @@ class PlacementJobs:
             return self._next(now, key)
         custody.copying[key[1]] = peer
         return [*self._custodies.save(custody), self._serve(now, key, job)]
+
+    def _note_answer(self, peer: NodeId, answer: OfferAnswer) -> None:
+        if answer in frames.SPACE_REFUSALS:
+            self.refusals[peer] = answer
+        elif answer is OfferAnswer.YES:
+            self.refusals.pop(peer, None)
 
     def resume(self, now: Millis, key: JobKey, candidate: NodeId) -> list[Action]:
         """Resume a placement whose storage node was fetching the replica when this node stopped."""

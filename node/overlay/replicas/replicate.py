@@ -161,6 +161,7 @@ class Replicator:
             me, limits, custodies, register, watch, placing, repairs, self._renewals, self._exclusions, rng
         )
         self._yielding = Evictor(me, register, limits, custodies, placing, taking, repairs.release)
+        self.handover = self._yielding.progress
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
         self._deferred: dict[Digest, Place] = {}
@@ -249,7 +250,7 @@ class Replicator:
         return self._end_step(now, actions)
 
     def _round(self, now: Millis) -> list[Action]:
-        actions = self._sweep.on_round(now, is_yielding=self._taking.excess() > 0)
+        actions = self._sweep.on_round(now, is_yielding=self._yielding.excess().includes)
         actions += self._renewals.renew(now, self._custodies.watched.values())
         if self._epoch % self._limits.sync_hours == 0:
             for custody in self._custodies.watched.values():
@@ -347,10 +348,13 @@ class Replicator:
         actions = self._exclusions.adopt(order)
         after = self._register.policy
         has_limits = any(policy.excluded or policy.restricted for policy in (before, after))
-        if has_limits and before._replace(listed=after.listed, leaving=after.leaving) != after:
+        rules = {(policy.excluded, policy.admitted, policy.restricted, policy.is_current) for policy in (before, after)}
+        if has_limits and len(rules) > 1:
             self._sweep.review_all()
             self._placing.on_candidate(now)
             actions += self._exclusions.on_epoch(now)
+        if before.owner_limits != after.owner_limits and self._seeds:
+            actions += self._yielding.on_epoch(now)
         return actions
 
     def _on_terms(self, now: Millis, terms: StorageTerms) -> list[Action]:

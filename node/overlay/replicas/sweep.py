@@ -9,7 +9,7 @@ Three cursors move through the rows:
 A node whose custodies are all watched does none of this.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import Value, encode
@@ -203,7 +203,7 @@ class Sweep:
 
     # Samples
 
-    def on_round(self, now: Millis, *, is_yielding: bool) -> list[Action]:
+    def on_round(self, now: Millis, *, is_yielding: Callable[[NodeId], bool]) -> list[Action]:
         """Replace the in-memory chunks whose check is complete with the next ones. Call it before a challenge round."""
         custodies = self._custodies
         limits = self._limits
@@ -216,7 +216,7 @@ class Sweep:
             actions += custodies.reindex(custody)
             if self._renewals.is_surplus(now, custody):
                 actions += self._repairs.release(custody)
-            elif self._is_settled(now, custody, is_yielding=is_yielding):
+            elif self._is_settled(now, custody, is_yielding=is_yielding(custody.deposit.owner)):
                 self._watch.forget(custody.deposit.chunk)
                 custodies.unwatch(custody)
         wanted = min(max(1, limits.watched_max // SAMPLED_SHARE), limits.watched_max - len(custodies.watched))

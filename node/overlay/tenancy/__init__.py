@@ -1,0 +1,1 @@
+"""Whose data a storage node accepts and keeps."""
