@@ -92,6 +92,8 @@ class StoragePolicy(NamedTuple):
     """The most bytes that this node's volunteer stores for certain owners."""
     told_reasons: frozenset[NodeId] = frozenset()
     """The nodes that can decode all of SPACE_REFUSALS."""
+    keeps_time: bool = False
+    """Whether the chain is becoming final and the members agree with our clock. Leases run only then."""
 
     def is_established(self, node: NodeId) -> bool:
         """Return whether a node is admitted or contributing, and not excluded."""

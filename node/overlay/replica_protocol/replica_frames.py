@@ -6,6 +6,7 @@
     asked ── shown                       a challenge on several replicas; the segments, in one or more frames
     missing ── reply    (an exchange)    a holder notifies the owner that another holder is gone
     revoked                              the owner notifies the holders that one of them served corrupt data
+    lease                                holders compare their records of an absent owner's lease
 
 A challenge is kind 11, which names its segments. Earlier releases only know kinds 5 and 9, in which a seed or nonce
 selects 32 segments of each replica. Both are answered, and such nodes are sent kind 9. `read` enforces all bounds, so
@@ -148,6 +149,19 @@ class HolderRevoked(NamedTuple):
     holder: NodeId
 
 
+class LeaseNotice(NamedTuple):
+    """A holder's record of an owner's lease in `epoch`. `chunk` is one that sender and recipient both hold."""
+
+    owner: NodeId
+    chunk: Digest
+    epoch: int
+    renewed: int
+    age: int
+    is_reclaimed: bool
+    is_request: bool
+    """Whether the recipient should answer with its own record."""
+
+
 ReplicaFrame: TypeAlias = (
     ReplicaOffer
     | ReplicaReply
@@ -159,6 +173,7 @@ ReplicaFrame: TypeAlias = (
     | HolderMissing
     | ReplicaReleased
     | HolderRevoked
+    | LeaseNotice
 )
 
 
@@ -243,6 +258,11 @@ def encode_released(chunk: Digest) -> bytes:
 def encode_revoked(chunk: Digest, holder: NodeId) -> bytes:
     """Encode the notice that a holder has served corrupt data."""
     return encode([VERSION, 10, chunk, holder])
+
+
+def encode_lease_notice(notice: LeaseNotice) -> bytes:
+    """Encode a holder's record of a lease."""
+    return encode([VERSION, 20, *notice])
 
 
 def _bytes(value: Value, size: int) -> bytes:
@@ -369,6 +389,16 @@ def _read_revoked(fields: list[Value]) -> ReplicaFrame:
     return HolderRevoked(Digest(_bytes(fields[0], 32)), NodeId(_bytes(fields[1], 32)))
 
 
+def _read_lease_notice(fields: list[Value]) -> ReplicaFrame:
+    owner, chunk, *numbers, is_reclaimed, is_request = fields
+    if not isinstance(is_reclaimed, bool) or not isinstance(is_request, bool):
+        raise MalformedError("the flags of a lease notice must be true or false")
+    epoch, renewed, age = (_number(number, (1 << 64) - 1) for number in numbers)
+    return LeaseNotice(
+        NodeId(_bytes(owner, 32)), Digest(_bytes(chunk, 32)), epoch, renewed, age, is_reclaimed, is_request
+    )
+
+
 _READERS: Final[dict[int, tuple[int, Callable[[list[Value]], ReplicaFrame]]]] = {
     1: (4, _read_offer),
     2: (1, _read_reply),
@@ -381,5 +411,6 @@ _READERS: Final[dict[int, tuple[int, Callable[[list[Value]], ReplicaFrame]]]] = 
     9: (3, _read_asked),
     10: (2, _read_revoked),
     11: (2, _read_sample_request),
+    20: (7, _read_lease_notice),
 }
 _REPLIES: Final = {answer: encode([VERSION, 2, int(answer)]) for answer in OfferAnswer}

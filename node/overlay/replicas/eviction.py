@@ -26,9 +26,12 @@ from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import RowCursor
 from node.overlay.tenancy.excess import Excess, HandoverState
+from node.overlay.tenancy.reclaim import Reclaimer
 
 ENOUGH: Final = 2
 """The number of other holders required to release a replica even when the disk is full."""
+_HANDOVER_EPOCHS: Final = 6
+"""The time for handing an excess over, after which lapsed replicas are removed without a successor."""
 _SEARCHED: Final = 8
 """The index rows read for each free place in memory, since a limited owner's replicas may be few among many."""
 
@@ -45,6 +48,7 @@ class Evictor:
         placing: PlacementJobs,
         taking: OfferHandler,
         release: Callable[[Custody], list[Action]],
+        reclaimer: Reclaimer,
     ) -> None:
         self._me = me
         self._register = register
@@ -54,6 +58,8 @@ class Evictor:
         self._placing = placing
         self._taking = taking
         self._release = release
+        self._reclaimer = reclaimer
+        self._excess_since: Millis | None = None
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
     def excess(self) -> Excess:
@@ -79,10 +85,11 @@ class Evictor:
     def on_bound(self, now: Millis, order: KeepAtMost) -> list[Action]:
         """Apply a new limit on the bytes stored for other nodes."""
         self._taking.most = min(order.size, self._limits.quota_bytes)
+        lapsed = self._remove_lapsed(Excess(self._taking.excess(), {}, {})) if order.at_once else []
         self._watch_more(now)
         over_quota = Excess(self._taking.excess(), {}, {})  # an owner's limit never justifies fewer copies
         needed = self._release_surplus(over_quota, lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
-        return [*needed, *self.on_epoch(now)]
+        return [*lapsed, *needed, *self.on_epoch(now)]
 
     def on_epoch(self, now: Millis) -> list[Action]:
         """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess."""
@@ -101,6 +108,9 @@ class Evictor:
             return is_announced and has_lasting_copies(self._register, custody, proved_since=proved_since)
 
         actions = self._release_surplus(self.excess(), may_go)
+        self._excess_since = (self._excess_since or now) if self.excess().size else None
+        if now - (self._excess_since or now) >= _HANDOVER_EPOCHS * self._limits.epoch_ms:
+            actions += self._remove_lapsed(self.excess())
         self._watch_more(now)
         for custody in self._surplus(self.excess()):
             if _live(custody) >= self._copies_needed(custody) or (
@@ -114,6 +124,14 @@ class Evictor:
 
     def _copies_needed(self, custody: Custody) -> int:
         return self._register.handover_copies(custody.deposit.owner, self._me)
+
+    def _remove_lapsed(self, excess: Excess) -> list[Action]:
+        actions: list[Action] = []
+        for held in self._reclaimer.candidates():
+            if excess.includes(held.owner):
+                excess.deduct(held.owner, held.size)
+                actions += self._reclaimer.remove([held])
+        return actions
 
     def _watch_more(self, now: Millis) -> None:
         """Start challenges for enough chunks to cover the excess: only they can show a replica is safe elsewhere."""

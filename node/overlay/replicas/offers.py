@@ -30,11 +30,12 @@ from node.overlay.replica_protocol.replica_frames import (
     reply,
 )
 from node.overlay.replicas.custody import TABLE, Custody, HolderState, ReplicateLimits, incoming_row, read_incoming
-from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import span
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.tenancy.allowances import OwnerAllowances, SpaceRequest
+from node.overlay.tenancy.reclaim import Reclaimer
 
 LEAST_SHARE: Final = 4
 """However large the network is, an owner may fill the capacity divided by this."""
@@ -89,6 +90,7 @@ class OfferHandler:
         verify: Verify,
         seed_at: Callable[[int], Digest | None],
         has_room: Callable[[int], bool],
+        reclaimer: Reclaimer,
     ) -> None:
         self._me = me
         self._network = network
@@ -98,6 +100,7 @@ class OfferHandler:
         self._verify = verify
         self._seed_at = seed_at
         self._has_room = has_room
+        self._reclaimer = reclaimer
         self.allowances = OwnerAllowances(custodies.rows, register)
         self.most = limits.quota_bytes
         """The current limit on bytes held for others. It never exceeds the quota."""
@@ -117,9 +120,8 @@ class OfferHandler:
             promised[transfer.deposit.owner] += transfer.deposit.size
         return promised
 
-    def _allowance(self, owner: NodeId) -> int:
+    def _allowance(self, owner: NodeId, promised: Mapping[NodeId, int]) -> int:
         """Return the bytes that an owner may still send."""
-        promised = self._promised()
         others = self._register.entities.keys() - {self._me, owner}
         return allowance(self.most, self._limits.owner_bytes, owner, others, promised)
 
@@ -166,7 +168,8 @@ class OfferHandler:
         first, _ = accepted_opening_range(slot // self._limits.hour_slots, self._limits.hour_slots)
         nodes = [receipt.holder for receipt, _ in holders]
         request = SpaceRequest(deposit.owner, deposit.size, peer, nodes, is_old=deposit.opened < first)
-        answer = self._answer(request, deposit, frame.j, holders, slot)
+        no_space, lapsed = self._find_space(request)
+        answer = self._answer(peer, deposit, frame.j, holders, slot, no_space)
         if answer in SPACE_REFUSALS and peer not in self._register.policy.told_reasons:
             answer = OfferAnswer.FULL
         actions: list[Action] = [Send(peer, Channel.REPLICAS, reply(answer), exchange)]
@@ -178,7 +181,7 @@ class OfferHandler:
         if answer is OfferAnswer.YES and deposit.chunk not in self._transfers:
             row = incoming_row(frame.deposit, frame.signature, frame.j, peer)
             actions[:0] = self._custodies.rows.put(TABLE, ("in", deposit.chunk), row)
-            actions[:0] = self.allowances.draw(request, self._promised())
+            actions[:0] = self._reclaimer.remove(lapsed) + self.allowances.draw(request, self._promised())
             actions.append(self._start(now, deposit, frame, peer, holders))
         return actions
 
@@ -210,13 +213,13 @@ class OfferHandler:
 
     def _answer(
         self,
-        request: SpaceRequest,
+        peer: NodeId,
         deposit: Deposit,
         j: int,
         holders: tuple[tuple[Receipt, SignedReceipt], ...],
         slot: int,
+        no_space: OfferAnswer | None,
     ) -> OfferAnswer:
-        peer = request.sender
         limits = self._limits
         register = self._register
         custody = self._custodies.peek(deposit.chunk)
@@ -235,8 +238,8 @@ class OfferHandler:
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
         if any(register.entity(other) == entity for other in others):
             return OfferAnswer.SAME_ENTITY
-        if (refusal := self._space_refusal(request)) is not None:
-            return refusal
+        if no_space is not None:
+            return no_space
         untimely = self._untimely(deposit, holders, slot)  # checked late, as it makes the owner create a new deposit
         if untimely is not None:
             return untimely
@@ -245,12 +248,22 @@ class OfferHandler:
             return OfferAnswer.BUSY
         return OfferAnswer.YES
 
-    def _space_refusal(self, request: SpaceRequest) -> OfferAnswer | None:
-        """Return why there is no space for a replica, or None if there is."""
-        if (refusal := self.allowances.refusal(request, self.most, self._promised())) is not None:
+    def _find_space(self, request: SpaceRequest) -> tuple[OfferAnswer | None, list[HeldReplica]]:
+        """Return why there is no space for a replica, or else None and the lapsed replicas that must make way."""
+        if (refusal := self._space_refusal(request, Counter())) is None:
+            return None, []
+        lapsed = self._reclaimer.select(request.owner, lambda freed: self._space_refusal(request, freed) is None)
+        return None if lapsed else refusal, lapsed
+
+    def _space_refusal(self, request: SpaceRequest, freed: Counter[NodeId]) -> OfferAnswer | None:
+        """Return why there is no space for a replica even without the `freed` bytes, or None if there is."""
+        promised = self._promised() - freed
+        if (refusal := self.allowances.refusal(request, self.most, promised)) is not None:
             return refusal
         arriving = request.size + sum(transfer.deposit.size for transfer in self._transfers.values())
-        if request.size > self._allowance(request.owner) or not self._has_room(arriving):
+        if request.size > self._allowance(request.owner, promised) or not self._has_room(
+            max(0, arriving - freed.total())
+        ):
             return OfferAnswer.FULL
         return None
 

@@ -20,6 +20,7 @@ from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.tenancy.leases import Leases
 
 
 class Repairs:
@@ -36,6 +37,7 @@ class Repairs:
         placing: PlacementJobs,
         seeds: Mapping[int, Digest],
         is_here: Callable[[Digest], bool],
+        leases: Leases,
     ) -> None:
         self._me = me
         self._network = network
@@ -46,6 +48,7 @@ class Repairs:
         self._placing = placing
         self._seeds = seeds
         self._is_here = is_here
+        self._leases = leases
 
     def repair_watched(self, now: Millis) -> list[Action]:
         """Start the repairs needed by the chunks that are in memory and being challenged."""
@@ -65,7 +68,7 @@ class Repairs:
         chunk = custody.deposit.chunk
         vacant = custody.vacant
         copies = self._register.copies_sought(custody.deposit.owner)
-        if not is_short(custody, copies):
+        if not is_short(custody, copies) or self._leases.is_reclaimed(custody.deposit.owner):
             return []
         if chunk not in self._custodies.watched and self._placing.loads()[1] >= self._limits.waiting_max:
             return []  # the sweep returns to it

@@ -71,6 +71,8 @@ from node.overlay.replicas.self_check import SELF_CHECK, SelfCheck
 from node.overlay.replicas.sweep import SWEEP, Sweep
 from node.overlay.replicas.withdrawal import Withdrawals
 from node.overlay.rows import RowAccess, RowKey, TransientRows, walk
+from node.overlay.tenancy.leases import Leases
+from node.overlay.tenancy.reclaim import Reclaimer
 
 if TYPE_CHECKING:
     from random import Random
@@ -136,11 +138,15 @@ class Replicator:
         def accepts(size: int) -> bool:
             return shedding() is Shedding.NONE and has_room(size)
 
-        taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, accepts)
+        self.leases = Leases(limits, custodies, register)
         repairs = self._repairs = Repairs(
-            me, network, limits, custodies, register, watch, placing, self._seeds, is_here
+            me, network, limits, custodies, register, watch, placing, self._seeds, is_here, self.leases
         )
         self._release = repairs.release
+        self._reclaimer = Reclaimer(me, custodies, self.leases, repairs.release)
+        taking = self._taking = OfferHandler(
+            me, network, limits, custodies, register, verify, seed_at, accepts, self._reclaimer
+        )
         self._renewals = Renewals(me, keys, limits, custodies, register, repairs)
         self.withdrawals = Withdrawals(me, network, rows)
         self._members = Membership(
@@ -160,7 +166,7 @@ class Replicator:
         self._sweep = Sweep(
             me, limits, custodies, register, watch, placing, repairs, self._renewals, self._exclusions, rng
         )
-        self._yielding = Evictor(me, register, limits, custodies, placing, taking, repairs.release)
+        self._yielding = Evictor(me, register, limits, custodies, placing, taking, repairs.release, self._reclaimer)
         self.handover = self._yielding.progress
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
@@ -173,6 +179,7 @@ class Replicator:
         """Load the stored chunk records, and restart interrupted replica transfers."""
         actions = self._custodies.start(now)
         self._sweep.start(now)
+        self.leases.start()
         for _, data in walk(self._custodies.rows, TABLE, ("in",)):
             try:
                 actions += self._taking.resume(now, data)
@@ -212,6 +219,8 @@ class Replicator:
         if self._custodies:
             delay = self._rng.randrange(self._limits.jitter_ms + 1)
             actions.append(SetTimer(ROUND, Millis(now + delay)))
+        actions += self.leases.on_epoch(epoch, seed)
+        self._reclaimer.on_epoch(seed)
         actions += self._reopen_deferred() + self._exclusions.on_epoch(now) + self._repairs.repair_watched(now)
         return self._end_step(now, actions + self._yielding.on_epoch(now))
 
@@ -277,6 +286,7 @@ class Replicator:
                 return actions
             case _:
                 self._watch.heard = now
+                actions += self.leases.on_frame(peer, spoken)
                 if not solicited:
                     self._frames[peer] = spent + receipt_rules.count_ignored(actions)
                 return actions if solicited else self._end_step(now, actions)
@@ -305,6 +315,8 @@ class Replicator:
                 return self.withdrawals.on_missing(peer, chunk, exchange)
             case frames.HolderMissing(chunk, holder):
                 return self._repairs.on_missing(now, peer, chunk, holder, exchange)
+            case frames.LeaseNotice():
+                return self.leases.on_notice(peer, spoken)
             case frames.HolderRevoked(chunk, holder):
                 return self._repairs.on_revoked(now, peer, chunk, holder)
 
@@ -345,7 +357,7 @@ class Replicator:
 
     def _on_policy(self, now: Millis, order: StoragePolicy) -> list[Action]:
         before = self._register.policy
-        actions = self._exclusions.adopt(order)
+        actions = self._exclusions.adopt(order) + self.leases.renew_listed()
         after = self._register.policy
         has_limits = any(policy.excluded or policy.restricted for policy in (before, after))
         rules = {(policy.excluded, policy.admitted, policy.restricted, policy.is_current) for policy in (before, after)}
