@@ -17,7 +17,6 @@ import pytest
 from node.cli import main
 from node.commands.desktop.timestamps import ask_once
 from node.console import Console
-from node.daemon.upkeep_jobs import run_pass
 from node.home.data_directory import Home
 from node.sessions.timestamps.files import TimestampFiles
 from node.sessions.timestamps.stamper import pending_jobs
@@ -25,6 +24,7 @@ from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from tests.node.tor.conftest import PrivateTor
+from tests.node.upkeep.single_pass import run_pass
 from tests.pipeline.authorities import CA, TIME_STAMPING, Authority, certify, reply, serving, stamp
 from tests.system.homes import typed
 

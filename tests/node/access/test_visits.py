@@ -19,7 +19,6 @@ from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.sandbox import desktop_files
 from node.alerts import load_alerts
 from node.cli import main
-from node.daemon.upkeep_jobs import run_pass
 from node.exits import CheckFailedError
 from node.sessions.records import load
 from node.sharing.connections.guest_rights import Level
@@ -35,6 +34,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import GUEST, Guest, add, alerts, logged, new_home, running
 from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.upkeep.single_pass import run_pass
 from tests.system.homes import typed
 from tests.system.waiting import awaited
 

@@ -8,7 +8,6 @@ import trio
 
 from node.alerts import load_alerts
 from node.alerts.rules import DAY_MS, MINUTE_MS
-from node.daemon.upkeep_jobs import run_pass
 from node.health.status import failed_work
 from node.jobs.login_upkeep import LoginUpkeep
 from node.sessions.recording.record import record
@@ -17,6 +16,7 @@ from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.wallet.child_keys import offer_keys
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command
+from tests.node.upkeep.single_pass import run_pass
 
 pytestmark = pytest.mark.component
 

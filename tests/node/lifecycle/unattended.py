@@ -7,7 +7,6 @@ from itertools import cycle
 from pathlib import Path
 
 from node.alerts import load_alerts
-from node.daemon.upkeep_jobs import run_pass
 from node.objectstore.backends import DirectoryObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.remains import find_remains
@@ -17,6 +16,7 @@ from pipeline.clock import wall_ms
 from tests.node.backup.machines import files_in, flip_a_bit
 from tests.node.lifecycle import traces
 from tests.node.lifecycle.model import Owner
+from tests.node.upkeep.single_pass import run_pass
 
 UNATTENDED_ACTIONS = {
     "record": 3,
