@@ -42,6 +42,7 @@ from node.network_spec.network_file import (
     write_file,
 )
 from node.network_spec.parameters import DEFAULT_RULES, timing_of
+from node.network_spec.storage_terms import NO_CHOICE, first_storage
 from node.testbed.tor_network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -291,7 +292,7 @@ def _network(
         1,
         now,
         (BootstrapNode(me, (own_address(server, carrier),)),),
-        storage=like.stated_storage if like else None,
+        storage=like.stated_storage if like else first_storage(NO_CHOICE, genesis),
     )
     terms = with_adoptions(terms, like.adoptions if like else ())
     text = write_file(seal_terms(terms, founders[0]), ["a devnet on one machine"])

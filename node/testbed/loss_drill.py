@@ -45,7 +45,8 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, object
     made = await _run_command(home, "record", "--input", str(source), "--chunk-bytes", CHUNK_BYTES)
     done("recorded_s", f"Recorded {size(SAMPLE_BYTES)} on {home.name} as {made['chunks']} sealed chunks.")
     await _until(home, "sessions_replicated")
-    done("replicated_s", "Each chunk is replicated on three other nodes.")
+    copies = (await ask_in_thread(home, STATUS))["copies_wanted"]
+    done("replicated_s", f"Each chunk is replicated on {copies} other nodes.")
 
     phrase = folder / "phrase"
     phrase.touch(0o600)

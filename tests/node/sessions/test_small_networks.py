@@ -69,7 +69,7 @@ async def test_copies_follow_members_that_join_sleep_and_withdraw(tmp_path: Path
             await until(lambda: read_copies_wanted(owner.opened.store.peek) == CopiesWanted(1, is_counted=True))
 
 
-@pytest.mark.parametrize("row", [None, b"", encode([0, True]), encode([4, True])])
+@pytest.mark.parametrize("row", [None, b"", encode([0, True]), encode([8, True])])
 def test_missing_or_damaged_row_means_three_copies(row: bytes | None) -> None:
     assert read_copies_wanted(lambda _table, _key: row).copies == 3
 
