@@ -564,7 +564,7 @@ def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list
     )
     rows = (
         ("challenges", sent.challenges + sent.first_challenges, "samples, and one segment of each new replica", late),
-        ("download audits", sent.downloads, "an owner's budget", ""),
+        ("download audits", sent.downloads, "a node's budget", ""),
         ("witness checks", sent.witnesses, "claims and storage proofs", ""),
     )
     return [

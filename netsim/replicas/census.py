@@ -84,6 +84,7 @@ class Census:
         self.claimed_at: dict[Digest, int] = {}  # each chunk's last false claim
         self.claimed_ms = 0  # copy-milliseconds in which a claim took the place of a copy
         self.claims_made = 0
+        self.standing: Counter[Digest] = Counter()  # each chunk's claims that no honest copy has replaced yet
         self.stirred: dict[Digest, int] = {}  # the last departure or false claim that affected each chunk
         self.losses: list[tuple[int, Digest]] = []
         self.repairs_ms: list[int] = []
@@ -161,7 +162,10 @@ class Census:
         copies = self.readable(chunk)
         self.since[chunk] = self.world.now
         self.spent[copies] += span
-        self.claimed_ms += span * self._standing_claims(chunk)
+        # An exposed withholder keeps its file, so only the honest copies show that it has been replaced.
+        missing = max(0, self.wanted - len(self.holders[chunk]))
+        self.standing[chunk] = min(self.standing[chunk], len(self.claims[chunk]), missing)
+        self.claimed_ms += span * self.standing[chunk]
         if not self.guarded[chunk]:
             self.last_copy_ms += span if len(self.holders[chunk]) == 1 else 0
             self.unread_ms += 0 if copies else span
@@ -182,6 +186,7 @@ class Census:
         if node in self.liars:
             self.made[LYING] += 1
             self.claims_made += 1
+            self.standing[chunk] += 1
             self.claims[chunk][node] = None
             self.claimed.setdefault(node, {})[chunk] = None
             self._stir(now, chunk, node)
@@ -313,11 +318,8 @@ class Census:
 
     def mean_claim_ms(self) -> float:
         """Return the mean time for which a claim stands in for a copy. Claims that still do so lengthen it."""
-        standing = sum(self._standing_claims(chunk) for chunk in self.since)
+        standing = sum(self.standing[chunk] for chunk in self.since)
         return self.claimed_ms / max(1, self.claims_made - standing)
-
-    def _standing_claims(self, chunk: Digest) -> int:
-        return min(len(self.claims[chunk]), max(0, self.wanted - len(self.holders[chunk])))
 
     def numbers(self) -> dict[str, Any]:
         """Return the measurements as JSON data. Years are chunk-years."""

@@ -87,7 +87,7 @@ class Population:
         self.settled_ms = PLACING_MS * (2 if options["liars"] else 1)
         """The time at which departures start and owners may go offline.
 
-        With dishonest nodes it is a day later, because only the owner notices if all three storage nodes of a chunk
+        With dishonest nodes it is a day later, because only the owner notices if all storage nodes of a chunk
         cheat.
         """
         self.replace_ms = round(options["replace_d"] * DAY_MS)
@@ -110,7 +110,16 @@ class Population:
 
         def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
             return holder.SimulatedStorageNode(
-                self.pens[me], me, rng, self.limits, verify, self.seed_at, self.disks[me], records
+                self.pens[me],
+                me,
+                rng,
+                self.limits,
+                verify,
+                self.seed_at,
+                self.disks[me],
+                records,
+                disk_of=partial(self._reachable_disk, me),
+                chunk_bytes=self.options["chunk_mb"] * 1_000_000,
             )
 
         world = self.world = World(self.seed, make, AT_ONCE, recorded=recorded)
@@ -370,17 +379,21 @@ class Population:
 
     # Transfers
 
+    def _reachable_disk(self, me: NodeId, peer: NodeId) -> holder.Disk | None:
+        """Return the disk of a peer, or None if a node cannot download from that peer now."""
+        source = self.world.by_id.get(peer)
+        if source is None or source.handle is None or not self.world.circuits.reachable(self.world.by_id[me], source):
+            return None
+        return self.disks[peer]
+
     def _fetch(self, node: Node, fact: Fetch) -> None:
         took = self.options["chunk_mb"] * 1_000_000 // max(1, self.options["kb_s"])  # size divided by rate, in ms
         life = node.life
 
         def done() -> None:
             if node.up and node.life == life:
-                source = self.world.by_id.get(fact.peer)
-                data = None
-                if source is not None and source.handle is not None and self.world.circuits.reachable(node, source):
-                    data = self.disks[source.id].served(fact.root)
-                self._post(node, holder.Arrive(fact.ref, data))
+                disk = self._reachable_disk(node.id, fact.peer)
+                self._post(node, holder.Arrive(fact.ref, None if disk is None else disk.served(fact.root)))
 
         self.world.at(self.world.now + took, done)
 
