@@ -208,7 +208,8 @@ class Config:
     replicas_gb: int = _setting(
         "store.replicas_gb",
         0,
-        "The disk space offered for other nodes' chunks, in gigabytes. 0 offers none.",
+        "The disk space offered for other nodes' chunks, in gigabytes. 0 offers none. "
+        "Only 8,192 replicas earn credit, about 21 GB of office recordings.",
         _GIGABYTES,
         parse=value_parsers.quota,
     )

@@ -13,6 +13,7 @@ from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
 from node.net.contacts import CONTACTS, MemberContact, read_contacts, with_invited, write_contacts
+from node.network_spec.credit_limit import explain_offer
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, former_network_file, joined_network, network_of, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
@@ -81,13 +82,14 @@ def _was_used(home: Home) -> bool:
     return home.contacts.exists() or bool(home.journals.directories())
 
 
-def describe_joining(terms: NetworkTerms) -> list[str]:
-    """Return what changes for the recordings of a node that joins a network."""
+def describe_joining(terms: NetworkTerms, offered_gb: int) -> list[str]:
+    """Return what changes for the recordings of a node that joins a network, and what its offer can earn."""
     return [
         f"The members of {terms.genesis.name} get encrypted copies of all your recordings, including earlier ones.",
         "They see when you record and how much. Earlier sessions without an anchor get a late one.",
         "Timestamps and backups continue. `share` invites members, and needs --link for a browser link.",
         *explain_storage(terms),
+        *explain_offer(offered_gb),
     ]
 
 

@@ -91,7 +91,7 @@ def plan_move(home: Home, request: MoveRequest) -> MovePlan:
         return MovePlan(old)
     if _is_same(old, new):
         return MovePlan(old)
-    arrival = tuple(_describe_arrival(home, new))
+    arrival = tuple(_describe_arrival(home, new, request.replicas_gb))
     if old is None:
         if has_store(home.chain):
             raise UsageError(f"{home.network} is missing: put the old network's file back, so that its proofs are kept")
@@ -191,9 +191,9 @@ def _describe_departure(name: str, departure: LeaveResult | None) -> Iterator[st
         )
 
 
-def _describe_arrival(home: Home, terms: NetworkTerms | None) -> Iterator[str]:
+def _describe_arrival(home: Home, terms: NetworkTerms | None, replicas_gb: int | None) -> Iterator[str]:
     if terms is not None:
-        yield from describe_joining(terms)
+        yield from describe_joining(terms, home.config().replicas_gb if replicas_gb is None else replicas_gb)
         return
     yield "Without a network, only backups protect your recordings: run `lucid-node backup` afterwards."
     if home.config().timestamps != "on":

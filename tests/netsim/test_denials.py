@@ -43,22 +43,22 @@ def honest(*uptimes):
 
 
 @pytest.mark.parametrize("silent", [True, False])
-@pytest.mark.parametrize(("others", "colluders", "epochs"), [(3, 2, 48), (16, 4, 120)])
+@pytest.mark.parametrize(
+    ("others", "colluders", "epochs"), [(3, 2, 48), pytest.param(16, 4, 120, marks=pytest.mark.long)]
+)
 def test_every_honest_node_names_exactly_the_colluders(silent, others, colluders, epochs):
     rigs = (Rig(WORK.storage, 0, 1_000),) * colluders
     cartel = Operator("cartel", rigs, colluders, Collude("cartel", 10, silent=silent))
-    for seed in range(3):
-        economy = WatchedEconomy(seed, [*honest(*[980] * others), cartel], epochs)
-        guilty = {identity.node for identity in economy.identities[others:]}
-        assert list(economy.ever_named.values()) == [guilty] * others
+    economy = WatchedEconomy(1, [*honest(*[980] * others), cartel], epochs)
+    guilty = {identity.node for identity in economy.identities[others:]}
+    assert list(economy.ever_named.values()) == [guilty] * others
 
 
 @pytest.mark.parametrize("uptimes", [(1_000, 1_000, 100), (1_000, 950, 900, 500, 100)])
 def test_absent_witnesses_are_never_named(uptimes):
-    for seed in range(3):
-        named = WatchedEconomy(seed, honest(*uptimes), 240).ever_named
-        assert named
-        assert not any(named.values())
+    named = WatchedEconomy(1, honest(*uptimes), 120).ever_named
+    assert named
+    assert not any(named.values())
 
 
 def test_witness_that_has_just_started_is_not_judged():

@@ -11,8 +11,10 @@ import pytest
 from consensus.ids import NO_NETWORK, NodeId
 from node.cli import main
 from node.home.data_directory import Home
+from node.home.settings import SETTINGS
 from node.net.contacts import MemberContact, write_contacts
 from node.net.multiaddrs import format_multiaddr
+from node.network_spec.credit_limit import CREDIT_LIMIT, describe_uncredited
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import PayingTerms, seal_terms, write_file
 from node.tor.onion import onion_of
@@ -21,6 +23,7 @@ from node.transport_setup import onion_keys
 from node.tron.addresses import format_address
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault
+from node.web.settings.groups import HINTS
 from tests.node.network_spec.test_network_file import PAYOUTS
 
 pytestmark = pytest.mark.component
@@ -259,3 +262,50 @@ def test_join_prints_the_admit_command_without_a_passphrase(
         printed = capsys.readouterr().out
         assert f"rules      {rules}\n" in printed
         assert ("network admit" in printed) == (f"network admit {identity[:12]}" in printed) == (rules == "2")
+
+
+@pytest.mark.parametrize(
+    ("options", "version", "copies", "lease_days"),
+    [
+        ("", 4, 5, 730),
+        ("--copies 7 --lease 26w", 4, 7, 182),
+        ("--lease none", 4, 5, 0),
+        ("--copies 3 --lease none", 3, 3, 0),
+        ("--rules 2", 2, 3, 0),
+    ],
+)
+def test_storage_terms_of_a_new_network(typed: Typed, tmp_path: Path, options, version, copies, lease_days) -> None:
+    file = tmp_path / "file"
+    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file, *options.split())[0] == 0
+    assert file.read_text().startswith(f"lucid-network {version}\n")
+    for shown in (typed("b", "network", "join", file)[1], typed("a", "network", "invite")[1]):
+        assert (shown["copies"], shown["lease_ms"]) == (copies, lease_days * 86_400_000 or None)
+
+
+def test_mistyped_storage_terms_are_refused(typed: Typed, tmp_path: Path) -> None:
+    for option in ("--copies=2", "--copies=8", "--lease=2", "--lease=0d", "--lease=24m", "--lease=29d", "--lease=101y"):
+        assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", tmp_path / "file", option)[0] == 2
+    assert not (tmp_path / "file").exists()
+
+
+def test_every_large_offer_is_told_where_earning_stops(typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert typed("b", "network", "create", "other", "--mode", "sandbox", "--no-join")[0] == 0
+    for command in (
+        "a network create club --mode sandbox --replicas-gb 500",
+        "b network join club.network --replicas-gb 500",
+        "c init --insecure-plaintext-keys --network club.network --quota-gb 500",
+        "c network move other.network --yes --force",
+        "b status",
+    ):
+        main(["--home", *command.split()])
+        printed = capsys.readouterr().out
+        assert "earning stops at 8,192 replicas, about 21.3 GB of the 500.0 GB offered" in printed, command
+        assert "status" in command or ("up to 5 copies" in printed and "lease is 2 years" in printed)
+    assert all(CREDIT_LIMIT.lower() in str(texts["replicas_gb"]).lower() for texts in (SETTINGS, HINTS))
+
+
+def test_estimate_of_where_earning_stops_follows_the_stored_replicas() -> None:
+    assert not list(describe_uncredited(21 * 10**9))
+    assert not list(describe_uncredited(50 * 10**9, 1_000, 12 * 10**9))
+    assert "about 4.1 GB" in next(describe_uncredited(10**10, 10_000, 5 * 10**9))

@@ -12,6 +12,7 @@ from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.joining.initialising import InitRequest, init_node
+from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.storage_terms import explain_storage, storage_fields
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, unlock
@@ -122,6 +123,6 @@ def define_init(parser: CommandParser) -> None:
         type=value_parsers.quota,
         help=(
             "gigabytes of disk for your own chunks, and the same amount for other nodes' (default with --network: "
-            "a fifth of the free space, at most 50)"
+            f"a fifth of the free space, at most 50); {CREDIT_LIMIT}"
         ),
     )

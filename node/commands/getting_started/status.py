@@ -28,6 +28,7 @@ from node.health.status import (
 )
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
+from node.network_spec.credit_limit import describe_uncredited
 from node.network_spec.stage_revisions import describe_spans
 from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
@@ -215,6 +216,8 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
     replicas = format_count(status["replicas_held"], "replica")
     paused = "; paused, because their disk cannot be used" if DISK_FAILURE in status.get("failed_work", ()) else ""
     yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}{paused}"
+    for line in describe_uncredited(status["replica_bytes_most"], status["replicas_held"], status["replica_bytes"]):
+        yield f"           {line}"
     yield from _disk_lines(status)
     if not status["running"]:
         return

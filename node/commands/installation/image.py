@@ -19,6 +19,7 @@ from node.exits import DONE, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
+from node.network_spec.credit_limit import CREDIT_LIMIT, explain_offer
 from node.network_spec.membership import load
 from node.updates import debian
 from node.value_parsers import decode_text, line, zone_name
@@ -73,6 +74,8 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     if not made.keys:
         task = "administer" if device else "log in to"
         console.warn(f"nobody will be able to {task} that machine: add a public key with --ssh-key")
+    for sentence in explain_offer(made.quota_gb if made.network else None):
+        console.say(sentence)
     console.say("Insert the card, power the Pi on, and wait about 15 minutes. An attached screen shows the progress.")
     console.say(
         "It then writes its recovery kit, the keys and their passphrase, to the card. The node starts once you have"
@@ -208,7 +211,7 @@ def _define_seed(parser: CommandParser) -> None:
         "--quota-gb",
         metavar="N",
         type=value_parsers.quota,
-        help="gigabytes of disk for your own chunks, and the same amount for other nodes'",
+        help=f"gigabytes of disk for your own chunks, and the same amount for other nodes'; {CREDIT_LIMIT}",
     )
     parser.add_argument("--time-zone", metavar="ZONE", help="the time zone, such as Europe/Berlin (default: UTC)")
     parser.add_argument(

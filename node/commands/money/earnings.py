@@ -18,6 +18,7 @@ from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError
 from node.home.data_directory import Home
+from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.membership import joined_network
 from node.network_spec.stage_revisions import describe_spans, ledger_spans
 from node.payouts.calls import PAYOUTS, PayoutRow
@@ -76,6 +77,7 @@ def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:
         "Publishers are elected according to the work that other nodes witnessed: "
         "`lucid-node explain` shows the details."
     )
+    yield f"Storage counts as work, but {CREDIT_LIMIT}."
     yield "The last column is this node's share of a payout to all LUCID holders."
     if begins:
         yield f"This node's chain starts at block {begins}: earlier earnings may be missing from the table."

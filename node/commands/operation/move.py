@@ -9,6 +9,7 @@ from node.commands.options import CommandParser, logged
 from node.console import Console, format_count, shell_word
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
+from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.membership import former_network_file
 
 
@@ -62,7 +63,7 @@ def define_move(parser: CommandParser) -> None:
         "--replicas-gb",
         metavar="N",
         type=value_parsers.quota,
-        help="gigabytes of disk for other nodes' chunks (default: unchanged)",
+        help=f"gigabytes of disk for other nodes' chunks (default: unchanged); {CREDIT_LIMIT}",
     )
     parser.add_argument(
         "--force", action="store_true", help="move even if members may need this node, or a recording is running"

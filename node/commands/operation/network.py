@@ -33,6 +33,7 @@ from node.joining.enrolment import (
 )
 from node.joining.revisions import install_revision, next_revision, write_revision
 from node.network_spec import parameters
+from node.network_spec.credit_limit import CREDIT_LIMIT, explain_offer
 from node.network_spec.description import describe_network
 from node.network_spec.membership import current_payouts, joined_network, load
 from node.network_spec.network_file import Carrier, Mode, NetworkTerms, newer, qr_text, stages_of
@@ -92,7 +93,7 @@ def _join_created(network: FetchedNetwork, replicas_gb: int | None, home: Home, 
         if replicas_gb is None and home.is_unset("replicas_gb"):
             replicas_gb = default_offer_gb(home)
         check_can_join(home, network.terms)
-        for line in describe_joining(network.terms):
+        for line in describe_joining(network.terms, _offer_gb(replicas_gb, home)):
             console.say(line)
         join_network(home, network, replicas_gb, provisional=True)
     except CommandError as error:
@@ -150,6 +151,8 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     held = joined_network(home) if network.members else None
     if held is not None and held.network == terms.network:
         if offer is not None:
+            for line in explain_offer(offer):
+                console.say(line)
             home.write_settings({"replicas_gb": offer})
         remember_invitation(home, network)
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
@@ -161,7 +164,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     if not needs_move(home, terms):
         check_can_join(home, terms)  # before the questions
-    changes = describe_joining(terms)
+    changes = describe_joining(terms, _offer_gb(offer, home))
     if not confirm_irreversible(
         console, changes, "Join?", "nothing was changed", yes=args.yes or not home.store.exists()
     ):
@@ -172,6 +175,10 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     _show(network, console, _report_joined(terms, home, console))
     advise_admission(terms, home, console)
     return DONE
+
+
+def _offer_gb(chosen: int | None, home: Home) -> int:
+    return home.config().replicas_gb if chosen is None else chosen
 
 
 def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[str, object]:
@@ -205,11 +212,12 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
 
     `besides` is inserted into the prompt to name anything else that the answer applies to.
     """
-    if chosen is not None:
-        return chosen
-    usual = default_offer_gb(home)
-    if console.as_json or not sys.stdin.isatty():
+    usual = default_offer_gb(home) if chosen is None else chosen
+    if chosen is not None or console.as_json or not sys.stdin.isatty():
+        for line in explain_offer(usual):
+            console.say(line)
         return usual
+    console.say(f"You can offer any amount of disk space, but {CREDIT_LIMIT}.")
     answer = input(f"Gigabytes of disk for {besides}other nodes' chunks [{usual}]: ").strip()
     if not answer.isascii() or not (answer or "0").isdigit() or len(answer) > 6:
         raise UsageError(f"{answer} is not a number of gigabytes; nothing was changed")
@@ -390,7 +398,7 @@ def _add_replicas_option(parser: CommandParser) -> None:
         type=value_parsers.quota,
         help=(
             "gigabytes of disk for other nodes' chunks (default: store.replicas_gb if config.toml sets it, "
-            "else a fifth of the free space, at most 50)"
+            f"else a fifth of the free space, at most 50); {CREDIT_LIMIT}"
         ),
     )
 

@@ -13,7 +13,10 @@ from node.home.data_directory import Home
 from node.joining.link import pasted_network
 from node.moving.move import join_or_move
 from node.network_spec.calls import EXPLAIN, CreditBreakdown
+from node.network_spec.credit_limit import credit_limit_bytes
 from node.network_spec.membership import joined_network
+from node.network_spec.network_file import NetworkTerms
+from node.network_spec.storage_terms import storage_fields
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES, DeviceRow
 from node.web.accounts import Scope
@@ -30,6 +33,7 @@ router: Final = APIRouter()
 
 class _NetworkView(TypedDict):
     facts: DaemonStatus
+    credit_limit: int
     work: CreditBreakdown | None
     devices: list[DeviceRow]
     epoch_start: Callable[[int], int] | None
@@ -45,14 +49,15 @@ def network(home: Home) -> _NetworkView:
     terms = joined_network(home)
     return {
         "facts": status,
+        "credit_limit": credit_limit_bytes(status["replicas_held"], status["replica_bytes"]),
         "work": work,
         "devices": ask(home.path, DEVICES)["devices"],
         "epoch_start": None if terms is None else calendar_of(terms).starts,
     }
 
 
-def join(home: Home, data: bytes, replicas_gb: int) -> str:
-    """Join the network of an invitation or a network file, and return the network's name.
+def join(home: Home, data: bytes, replicas_gb: int) -> NetworkTerms:
+    """Join the network of an invitation or a network file, and return its specification.
 
     Blocks; raises UsageError or UnavailableError.
     """
@@ -60,7 +65,7 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 
     joined = network_from(data, "this", home, lambda _progress: None)
     join_or_move(home, joined, replicas_gb, wait=False)
-    return joined.terms.genesis.name
+    return joined.terms
 
 
 @router.get("/network", dependencies=[NOT_LOGGED])
@@ -87,5 +92,5 @@ async def join_from_form(request: Request, ask: DaemonClientDep, who: Authentica
     if who.csrf and who.name:
         await check_totp(request, who, sent)
     with about_field("invitation" if link else "network"):
-        name = await ask.run_in_thread(join, data, replicas_gb)
-    return restart_page(request, "/", joined=name)
+        terms = await ask.run_in_thread(join, data, replicas_gb)
+    return restart_page(request, "/", joined=terms.genesis.name, storage=storage_fields(terms))

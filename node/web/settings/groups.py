@@ -135,7 +135,7 @@ HINTS: Final[Mapping[str, str]] = {
     "sound": _("Sound reveals more about the people at this computer."),
     "timestamps": _("They prove when a recording was made. The requests leave Tor through an exit."),
     "quota_gb": _("0 means no limit."),
-    "replicas_gb": _("0 offers none."),
+    "replicas_gb": _("0 offers none. Only 8,192 replicas earn credit, about 21 GB of office recordings."),
     "replicas_at": _("An existing folder, such as /mnt/usb/lucid. The data is moved there. Empty: the data directory."),
     "admitted_only": _("Existing copies are moved to them."),
     "retention": _(

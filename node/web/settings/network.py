@@ -31,6 +31,7 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.network_spec.membership import former_network_file, former_networks, joined_network, terms_in
+from node.network_spec.storage_terms import storage_fields
 from node.value_parsers import decode_message, line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
@@ -74,6 +75,7 @@ def _member_values(home: Home, start: int) -> dict[str, object] | None:
         "name": terms.genesis.name,
         "invitation": invitation.text(),
         "former": former_networks(home.former_networks),
+        "storage": storage_fields(terms),
         "others": len(others),
         "members": members,
         "finality": [] if members is None else list(describe_finality(members["finality"], is_isolated=is_isolated)),

@@ -322,3 +322,37 @@ def test_missed_date_keeps_the_chain_and_is_set_again(make: Make) -> None:
     friends.install(friends.amend((2, 1)), 0, 1, 2)
     friends.club.epochs(10)
     assert friends.rules(0) == 3
+
+
+def test_founder_adopts_storage_terms_and_never_shortens_a_running_lease(make: Make) -> None:
+    friends = make(rules=3, epochs=1)
+    friends.upgrade(0, "--copies", "3", "--lease", "none")
+    assert friends.terms(0) == friends.first
+    file = friends.upgrade(0, "--copies", "5", "--lease", "2y")
+    assert Path(file).read_text().startswith("lucid-network 4\n")
+    adopted = friends.run(1, "network", "update", file)
+    assert (adopted["copies"], adopted["network"]) == (5, friends.first.network.hex())
+    assert adopted["first_lapse"] > friends.club.now + 730 * 86_400_000
+
+    terms = friends.terms(1)
+    for storage, problem in ((None, "omits"), (replace(terms.storage_terms, lease_epochs=9), "too early")):
+        assert problem in friends.refusal(1, "update", friends.authored(replace(terms, sequence=9, storage=storage)))
+    assert "predates" in friends.refusal(0, "revise", friends.authored(friends.first), "--out", "no")
+    assert with_payouts(terms, PAYOUTS, terms.issued).storage_terms == terms.storage_terms
+
+    friends.upgrade(0, "--lease", "none")
+    shorter = friends.run(1, "network", "update", friends.upgrade(0, "--lease", "1d"))
+    assert (shorter["copies"], shorter["lease_ms"], shorter["first_lapse"]) == (5, 86_400_000, adopted["first_lapse"])
+
+
+def test_voters_adopt_storage_terms_unless_the_proposal_is_stale(make: Make) -> None:
+    friends = make(rules=3)
+    stale = friends.upgrade(1, "--lease", "1d")
+    friends.club.epochs(7)
+    assert "out of date" in friends.refusal(2, "upgrade", "--sign", stale)
+    file = friends.amend((1, 2), "--copies", "5", "--lease", "2y")
+    adopted = friends.terms(2).storage_terms
+    assert (adopted.copies, Path(file).read_text()[:15]) == (5, "lucid-network 4")
+    friends.run(2, "network", "update", friends.upgrade(0, "--copies", "4"))
+    friends.run(NEWCOMER, "network", "update", friends.amend((2, 1), "--bootstrap", MOVED))
+    assert friends.terms(2).storage_terms == friends.terms(NEWCOMER).storage_terms == adopted

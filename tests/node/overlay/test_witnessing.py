@@ -504,7 +504,10 @@ def test_witness_that_earns_but_attests_nothing_is_named_in_an_alert(monkeypatch
     assert [machine.witnessing.denials.deniers for machine in machines] == [{denier}] * 4 + [set()]
     assert machines[0].witnessing._claimed_mb == HELD * SIZE // 1_000_000
     calendar = Timeline(Millis(0), MAINNET.slot_ms, MAINNET.hour_slots, MAINNET.era_hours)
-    status: Any = {"chain": chain_status(machines[0].participant, calendar, seen.world.now, deniers={denier})}
+    status: Any = {
+        "directory": 0,
+        "chain": chain_status(machines[0].participant, calendar, seen.world.now, deniers={denier}),
+    }
     findings = {finding.code: finding.mend for finding in status_findings(status)}
     assert denier.hex()[:12] in findings["witness.denying"]
     assert [alert.alert for alert in evaluate_rules({}, findings, Millis(0), Millis(1))[1]] == ["WitnessDenies"]

@@ -238,7 +238,15 @@ def test_long_member_list_is_paged() -> None:
     members = {"node": nodes[0], "finality": finality, "members": [row | {"node": node} for node in nodes]}
     values = {"name": "club", "invitation": "lucid-join:a", "others": 0, "finality": [], "shown": MEMBERS_SHOWN}
     first, second = (
-        render("settings_network.html", **values, members=members, start=start, saved="", unapplied=None)
+        render(
+            "settings_network.html",
+            **values,
+            storage={"copies": 3, "lease_ms": None},
+            members=members,
+            start=start,
+            saved="",
+            unapplied=None,
+        )
         for start in (0, MEMBERS_SHOWN)
     )
     assert re.findall(r'name="node" value="(\w+)"', first + second) == nodes
@@ -297,6 +305,13 @@ async def test_onion_service_requires_a_code_until_it_has_stopped(ann: Operator,
 async def test_mistyped_invitation_returns_to_the_form(ann: Operator) -> None:
     status, page = await ann.post("/join", {"gb": "1", "invitation": "lucid-network:typo"})
     assert (status, 'role="alert"' in page, 'action="/join"' in page) == (400, True, True)
+
+
+async def test_joining_shows_where_earning_stops_and_the_storage_terms(ann: Operator) -> None:
+    assert (await ann.client.get("/settings/network")).text.count("Only 8,192 replicas earn credit") == 2
+    network = create_network(ann.home, KeyPair.from_seed(bytes(32)), FoundingRequest("new", Mode.SANDBOX))
+    status, page = await ann.post("/join", {"gb": "1", "network": network.text})
+    assert (status, "up to 5 copies" in page, "Its lease is 2 years" in page) == (200, True, True)
 
 
 async def test_an_account_joins_a_network_only_with_its_code(ann: Operator) -> None:
