@@ -359,6 +359,25 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             settle_min=26 * 60,
             kind="durability",
         ),
+        Scenario(
+            "leases",
+            "five years on small disks: owners depart without deleting, and lapsed replicas make way for new ones",
+            5 * 365 * 24 * 60,
+            {
+                "lease_d": 730,
+                "copies": 5,
+                "owners": 3,
+                "owners_leaving": 20,
+                "departures": 10,
+                "disk_chunks": 72,
+                "halt_d": 0,
+            },
+            _nothing,
+            _no_work,
+            settle_min=24 * 60,
+            kind="leases",
+            nodes=8,
+        ),
         *(
             Scenario(name, shows, minutes, {**_SIEGE, **options}, _nothing, _no_work, settle_min=0, kind="siege")
             for name, shows, minutes, options in (

@@ -21,7 +21,7 @@ from netsim.engine.world import World
 from netsim.network_rules import network_command
 from netsim.peers import gossip_attacks, gossip_attacks_report, report
 from netsim.peers import setup as peers
-from netsim.replicas import durability, durability_report
+from netsim.replicas import durability, durability_report, leases, leases_report
 from netsim.results.animation import AnimatedItem
 from netsim.results.live import KeyMetric, play_rows
 from netsim.results.metrics import Metric
@@ -209,6 +209,40 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars
         ),
         has_slots=True,
+    ),
+    "leases": WorldKind(
+        lambda recipe, recorded, _asked: leases.stage(recipe, recorded),
+        KeyMetric("disk space in use", leases.LeaseStage.used_percent, " %").play,
+        leases_report,
+        Model(
+            ("the daemon's replication: placement, challenges, repair, deletion, leases and the removal of replicas",),
+            (
+                "time: an epoch lasts a day, and a silent storage node is replaced after six",
+                "owners: one chunk a month, of which each keeps its first and its newest three",
+                "one further owner never leaves, but is away for three quarters of each lease",
+                "the peer directory and the chain: every running node is given their state each day",
+            ),
+            ("dishonest nodes, disk failures and transfer times", "the allowance of owners that do not contribute"),
+            (
+                "every recording of an active owner gets all its copies within ten days",
+                "no replica is removed to make space while its lease is current",
+            ),
+        ),
+        {
+            "unplaced": Metric("Without all their copies", "recordings"),
+            "reclaimed": Metric("Removed after their lease", "replicas"),
+            "reclaimed_early": Metric("Removed during their lease", "replicas"),
+            "used_percent": Metric("In use at the end", "% of the disks"),
+        },
+        subjects.of_leases,
+        lambda _runs: [],
+        means={
+            "lease_d": "length of the lease in days (0: no lease)",
+            "owners": "number of owners that record, depart and are replaced",
+            "owners_leaving": "percentage of those owners that leave permanently each month",
+            "disk_chunks": "number of replicas that fit on each disk",
+            "halt_d": "days for which the chain halts after the first year",
+        },
     ),
     "agreement": WorldKind(
         lambda recipe, recorded, _asked: scenarios.stage(recipe, recorded),

@@ -22,6 +22,7 @@ from netsim.peers.gossip_attacks import GossipAttackStage
 from netsim.peers.setup import Stage
 from netsim.replicas.adversaries import SERVED, SHOWN
 from netsim.replicas.durability import DurabilityStage
+from netsim.replicas.leases import LeaseStage
 from netsim.rewards.behaviours import CheckedBehaviour
 from netsim.rewards.cases import EconomyStage
 
@@ -110,6 +111,16 @@ def of_durability(stage: DurabilityStage, recipe: Recipe) -> RunSubject:
     if any(isinstance(fault, RottenDisk) for fault in recipe.plan.faults):
         events["replicas damaged"] = world.counts["replicas damaged"]
     return RunSubject(len(world.affected() | census.liars.keys()), events)
+
+
+def of_leases(stage: LeaseStage, _recipe: Recipe) -> RunSubject:
+    """Return the subject of a lease simulation. Disks that never fill would prove nothing."""
+    counts = stage.counts
+    events = {
+        "departed owners": counts["owners_departed"],
+        "shortages of space": counts["reclaimed"] + counts["reclaimed_early"] + counts["unplaced"],
+    }
+    return RunSubject(len(stage.world.affected()), events)
 
 
 def of_agreement(stage: AgreementStage, recipe: Recipe) -> RunSubject:

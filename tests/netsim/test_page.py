@@ -191,6 +191,7 @@ def test_every_scenario_kind_writes_html_report(kind: str, tmp_path: Path, capsy
         "siege": ["gossip-calm", "--nodes", "10", "--option", "rate=10"],
         "agreement": ["agree-steady", "--nodes", "3", "--minutes", "360"],
         "economy": ["poot-baseline", "--nodes", "20", "--minutes", "1800"],
+        "leases": ["leases", "--minutes", "43200"],
         "durability": [
             "durability",
             "--nodes",
