@@ -21,6 +21,7 @@ from node.payouts.stages import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions
 from node.sessions.keys import key_calls as keys
+from node.sessions.owners import calls as owners
 from node.sharing import calls as sharing
 
 
@@ -35,6 +36,7 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Shared desktops": _declared_in(sharing),
     "Jobs": _declared_in(jobs),
     "Network membership": _declared_in(network),
+    "Storage for others": _declared_in(owners),
     "Keys": _declared_in(keys),
     "Settings": _declared_in(settings),
     "Backups": _declared_in(backup),

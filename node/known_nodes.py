@@ -1,6 +1,6 @@
 """Finds a member or a guest by the first digits of its ID."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from node.control.client import ask
@@ -13,11 +13,11 @@ from node.sharing.reconnect_grants import Agreements
 from pipeline.clock import wall_ms
 
 
-def find_node(home: Home, prefix: str) -> str:
+def find_node(home: Home, prefix: str, also_known: Iterable[str] = ()) -> str:
     """Return the whole ID for a prefix. Raises UsageError."""
     if len(prefix) == 64:
         return prefix
-    matches = {node for node in _known_nodes(home) if node.startswith(prefix)}
+    matches = {node for node in (*also_known, *_known_nodes(home)) if node.startswith(prefix)}
     if not matches:
         raise UsageError(f"no known node or connected guest has the ID {prefix}: give all 64 digits")
     if len(matches) > 1:

@@ -43,6 +43,7 @@ from node.sessions.calls import (
 )
 from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, anchored_session_json
 from node.sessions.open_home import OpenHome
+from node.sessions.owners.api import handover_status, refusal_status
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
@@ -152,6 +153,8 @@ class StatusApi:
             "leaving": daemon.offering.is_leaving,
             "excluded": agreement is not None
             and is_excluded(agreement.participant.next()[0].checkpoint.roster, daemon.me),
+            "handover": handover_status(daemon.peer.replicate),
+            "refusals": refusal_status(daemon.peer.replicate),
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
             **await daemon.storage.review.totals(),
             "sessions_missing": daemon.storage.restoration.unrestored,

@@ -1,15 +1,22 @@
 """Who may store whose replicas, from the voters' decisions, the peer directory and the owner's settings."""
 
+from typing import Final
+
 from consensus.blocks.state import State
 from consensus.ids import NodeId
 from consensus.members.roster import AWAKE_EPOCHS
 from node.daemon.context import DaemonContext
+from node.home.settings import Config
 from node.network_spec.storage_exclusion import is_excluded
-from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING
+from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS
 from node.overlay.replica_protocol.host_messages import StoragePolicy
+from node.sessions.owners.limits import owner_limits
+
+CONTRIBUTED_MB: Final = 100
+"""The witnessed work per epoch that makes a node contributing. An offer alone costs nothing, so it does not count."""
 
 
-def storage_policy(context: DaemonContext, state: State | None) -> StoragePolicy:
+def storage_policy(context: DaemonContext, state: State | None, config: Config) -> StoragePolicy:
     """Return the current policy. `state` is None if the network has no chain."""
     adverts = dict(context.presence.adverts())
 
@@ -19,6 +26,8 @@ def storage_policy(context: DaemonContext, state: State | None) -> StoragePolicy
 
     policy = StoragePolicy(
         restricted=flagged(ADMITTED_ONLY, is_own=context.offering.is_admitted_only),
+        owner_limits=owner_limits(config),
+        told_reasons=flagged(REASONS, is_own=True),
         listed=frozenset(adverts),
         leaving=flagged(LEAVING, is_own=context.offering.is_leaving),
     )
@@ -29,5 +38,10 @@ def storage_policy(context: DaemonContext, state: State | None) -> StoragePolicy
     return policy._replace(
         excluded=frozenset(node for node in known if is_excluded(at.roster, node)),
         admitted=frozenset(at.key_of if at.roster is None else at.roster.admitted),
+        contributors=frozenset(
+            NodeId(node)
+            for node, credit in at.tally.sums.items()
+            if credit.witnessed >= CONTRIBUTED_MB * max(1, credit.epochs)
+        ),
         is_current=at.final.hour >= context.calendar.epoch(context.host.clock.now()) - AWAKE_EPOCHS,
     )

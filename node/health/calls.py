@@ -5,6 +5,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
 from node.network_spec.calls import FinalityStatus
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
+from node.sessions.owners.calls import ReplicaHandover
 
 
 class ChainStatus(TypedDict):
@@ -144,6 +145,13 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     replica_bytes_most: Annotated[int, "Bytes offered for replicas."]
     leaving: Annotated[bool, "Whether the node is leaving the network."]
     excluded: NotRequired[Annotated[bool, "Whether the voters have excluded this node from storage."]]
+    handover: NotRequired[ReplicaHandover]
+    refusals: NotRequired[
+        Annotated[
+            dict[str, str],
+            "Why storage nodes deny this node space, by ID: `full`, `excluded`, `limited` or `not_contributing`.",
+        ]
+    ]
     replicas_leaving: Annotated[int, "Replicas that still have to be released."]
     sessions_missing: Annotated[int, "Sessions that have not been restored yet."]
     index: IndexSummary

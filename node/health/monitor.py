@@ -48,6 +48,7 @@ from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.payouts.payrolls.due_file import describe_due
 from node.sessions import summaries
+from node.sessions.owners.explanations import describe_refusals
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.store.chunks.files import ChunkFiles
@@ -303,10 +304,13 @@ def check_replicas_owed(status: RunningStatus, now: Millis, *, backs_up_chunks: 
     chunks = f"{format_count(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated"
     oldest = f"the oldest from {span(now - since)} ago"
     if status["holders_current"] + status["holders_outdated"]:
+        cause = "a storage node is offline, has too little space or may not store them"
+        if refusals := status.get("refusals"):
+            cause = f"they were refused {'; and '.join(describe_refusals(refusals, status['node']))}"
         yield Finding(
             "replicas.owed",
             f"{chunks}, {oldest}: each needs {format_count(status.get('copies_wanted', REPLICAS), 'copy', 'copies')}, "
-            "but a storage node is offline, has too little space or may not store them; "
+            f"but {cause}; "
             "run `lucid-node backup --chunks --to DIR` to protect them meanwhile",
         )
     elif not backs_up_chunks:

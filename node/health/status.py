@@ -44,6 +44,8 @@ from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion, deletion_of, due_sessions, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
+from node.sessions.owners.calls import ReplicaHandover
+from node.sessions.owners.usage import owners_on_disk
 from node.sessions.protection import KnownBackups, ProtectionTotals
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import all_summary_rows, sessions_in
@@ -151,6 +153,7 @@ class _DiskStatus(_Counts, DiskSpace):
     network: str | None
     network_id: bytes | None
     replica_bytes_most: int
+    handover: ReplicaHandover
     sessions_missing: int
 
 
@@ -205,6 +208,7 @@ def _on_disk(home: Home) -> _DiskStatus:
         "replica_bytes_most": home.config().replicas_gb * 10**9,
         **cast(DiskSpace, held.disk(home.path)),
         "sessions_missing": 0,
+        "handover": owners_on_disk(home)["handover"],
         **_counts(home, held),
     }
 

@@ -131,6 +131,7 @@ _URL: Final = r"https?://[^\s,]+"
 _TRON_NODE: Final = rf"{_URL}(?:,[a-z-]+=[^\s,]+)*"
 _HTTP_URL: Final = rf"https?://[A-Za-z0-9.-]+(?::{_PORT})?(?:/[!-~]*)?"
 _REMOTE_HOST: Final = r"(?!127\.)(?![^:/]{254})(?:[a-z0-9-]{1,63}\.)+[a-z0-9-]{1,63}"
+_OWNER_LIMIT: Final = "[0-9a-f]{64}=[0-9]{1,16}"
 _ORIGIN: Final = r"[a-z][a-z-]*://[^\s/,]+"
 _LENGTH: Final = r"|[1-9]\d{0,4} ?(?:d|days?|w|weeks?|y|years?)"
 _LENGTHS: Final = 'a duration such as "90 days", "26 weeks" or "7 years"'
@@ -219,6 +220,14 @@ class Config:
         "The existing directory in which other nodes' chunks are kept. When it changes, the node moves them there. "
         "If empty, they are kept in the data directory.",
         TextFormat("|/.+", "an absolute directory path, or empty"),
+    )
+    owner_limits: str = _setting(
+        "store.owner_limits",
+        "",
+        "The most bytes that you store for certain owners, where 0 refuses the owner. "
+        "`lucid-node store limit` edits this list.",
+        TextFormat(rf"|{_OWNER_LIMIT}(?: {_OWNER_LIMIT})*", "entries NODE_ID=BYTES, separated by spaces, or empty"),
+        separator=" ",
     )
     admitted_only: bool = _setting(
         "store.admitted_only",
@@ -620,7 +629,7 @@ _REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
 READ_AT_EACH_USE: Final = frozenset(
     {key for section in ("record", "search", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
     - {"backup_chain"}
-    | {"replicas_at"}
+    | {"replicas_at", "owner_limits"}
 )
 """The settings that take effect without a restart. The daemon reads all others when it starts."""
 

@@ -62,6 +62,7 @@ PAGES = (
     "/settings/advanced",
     "/settings/alerts",
     "/settings/network",
+    "/settings/owners",
     "/settings/accounts",
     "/settings/tokens",
     "/settings/account",

@@ -31,7 +31,8 @@ _DISMISSAL: Final = (
 )
 _EXCLUSION: Final = (
     "An excluded node gets no new replicas, and is asked to delete each one that it has once other members store it. "
-    "It can still record and invite. Members that run release 0.3.0 or earlier ignore the exclusion."
+    "It can still record and invite, but its new recordings get no replicas. "
+    "Members that run release 0.3.0 or earlier ignore the exclusion."
 )
 
 

@@ -11,6 +11,7 @@ from node.daemon.storage_policy import storage_policy
 from node.daemon.voter_api import VoterApi
 from node.exits import CommandError, reason
 from node.files.failures import reporting_failure
+from node.home.settings_file import SettingsFollower
 from node.joining.welcome import MEMBERS_MAX, PROTOCOL, Welcome, serve_welcome
 from node.net.contacts import MemberContact, read_contacts, with_directory, with_invited, write_contacts
 from node.net.swarm import PeerUnreachableError
@@ -18,6 +19,7 @@ from node.network_spec.calls import VoteHandover
 from node.network_spec.membership import load
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.runtime.supervisor import SupervisedTasks
+from node.sessions.owners.api import OwnersApi
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.rendezvous import Rendezvous
@@ -53,11 +55,13 @@ class PresenceFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         self._context = context
+        self._settings = SettingsFollower(context.opened.home, context.opened.config)
         self._policy: StoragePolicy | None = None
         self._voters = None if context.chain is None else VoterApi(context, context.chain.participant)
         if self._voters is not None:
             self._voters.register(context.control)
         context.offering.is_admitted_only = context.opened.config.admitted_only
+        OwnersApi(context.peer.replicate, self._update_policy).register(context.control)
         LeaveApi(context.offering, context.storage.review, self._handover).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
@@ -77,12 +81,14 @@ class PresenceFeature:
             if self._voters is not None:
                 self._voters.advance_departures()
 
-    def _update_policy(self) -> None:
+    def _update_policy(self) -> StoragePolicy:
         context = self._context
-        policy = storage_policy(context, None if context.chain is None else context.chain.participant.next()[0])
+        state = None if context.chain is None else context.chain.participant.next()[0]
+        policy = storage_policy(context, state, self._settings.current())
         if policy != self._policy:
             self._policy = policy
             context.host.submit(policy)
+        return policy
 
     def _handover(self) -> VoteHandover | None:
         self._update_policy()  # the progress of the replicas depends on whether this node is leaving

@@ -100,6 +100,7 @@ _SENTENCES: Final = {
     "create network": (_("{who} created the network “{name}”"), _("create a network")),
     "join from form": (_("{who} joined a network"), _("join a network")),
     "network move": (_("{who} moved this node"), _("move this node")),
+    "change owner limit": (_("{who} changed an owner's storage limit"), _("change an owner's storage limit")),
     "cast vote": (_("{who} voted on a proposal"), _("vote on a proposal")),
     "sign batch": (_("{who} signed payments"), _("sign payments")),
     "send batch": (_("{who} sent payments"), _("send payments")),

@@ -24,6 +24,7 @@ HARMLESS: Final = frozenset(
         "fps",
         "quota_gb",
         "replicas_gb",
+        "owner_limits",
         "traffic_gb_per_month",
         "replica_mbit_per_s",
         "stripes",

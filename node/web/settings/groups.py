@@ -32,6 +32,7 @@ _COMMON: Final = {
         ("replicas_gb", "replicas_at", "traffic_gb_per_month", "replica_mbit_per_s", "admitted_only"),
         needs_network=True,
     ),
+    "owners": SettingGroup(_("Stored for others"), ADVANCED, ("owner_limits",), needs_network=True),
     "snapshots": SettingGroup(
         _("How long backups are kept"), "/backups", ("backup_days", "backup_weeks", "backup_months")
     ),
@@ -73,6 +74,7 @@ LABELS: Final[Mapping[str, str]] = {
     "quota_gb": _("Disk space for your recordings, in GB"),
     "replicas_gb": _("Disk space for other members, in GB"),
     "replicas_at": _("Folder for other members' data"),
+    "owner_limits": _("Limits for single owners"),
     "admitted_only": _("Give your recordings only to admitted members"),
     "retention": _("Delete recordings automatically after"),
     "store_at": _("MongoDB cluster for the records"),

@@ -4,8 +4,19 @@ from typing import Final
 
 from fastapi import APIRouter
 
-from node.web.settings import accounts, alerts, backups, network, own_account, restart, restore, sections, tokens
+from node.web.settings import (
+    accounts,
+    alerts,
+    backups,
+    network,
+    own_account,
+    owners,
+    restart,
+    restore,
+    sections,
+    tokens,
+)
 
 router: Final = APIRouter()
-for _part in (sections, restart, backups, restore, alerts, accounts, own_account, tokens, network):
+for _part in (sections, restart, backups, restore, alerts, accounts, own_account, tokens, network, owners):
     router.include_router(_part.router)

@@ -34,7 +34,9 @@ from tests.system.homes import typed
 from tests.vectors.stored import FOLDER
 
 __all__ = ["ann"]
-PAGES = [f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "accounts", "tokens")]
+PAGES = [
+    f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "owners", "accounts", "tokens")
+]
 RECOVERY_CODE = r"\d{5}(?:-\d{5}){4}"
 
 
@@ -47,7 +49,7 @@ async def new_authenticator(client: httpx.AsyncClient, page: str) -> dict[str, s
 async def test_other_roles_and_all_tokens_are_refused(ann: Operator) -> None:
     client, token = ann.client, bearer(ann.accounts, Scope.READ_SESSIONS, Scope.OPERATE)
     forms = ["", "/restart", "/backups", "/alerts/test", "/accounts", "/tokens", "/tokens/revoke", "/network/create"]
-    forms += ["/backups/rename", "/backups/retire", "/backups/login"]
+    forms += ["/backups/rename", "/backups/retire", "/backups/login", "/owners"]
     for page in ("/settings", "/settings/account", *PAGES):
         assert (await client.get(page, headers=token)).status_code == 403, page
     for form in (*forms, "/account/recovery"):

@@ -1,0 +1,42 @@
+"""A volunteer's limits for single owners, which are kept in the setting `store.owner_limits`."""
+
+from argparse import ArgumentTypeError
+from contextlib import suppress
+
+from consensus.ids import NodeId
+from node import value_parsers
+from node.control.client import ask
+from node.exits import CommandError, UsageError
+from node.files.file_lock import file_lock
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsEdit, settings_version
+from node.sessions.owners.calls import OWNERS
+from node.wallet.passphrases import public_node_id
+
+
+def owner_limits(config: Config) -> dict[NodeId, int]:
+    """Return the most bytes to store for each limited owner."""
+    entries = (entry.split("=") for entry in config.owner_limits.split())
+    return {NodeId(bytes.fromhex(owner)): int(limit) for owner, limit in entries}
+
+
+def parse_limit(text: str) -> int:
+    """Parse a limit into bytes. A number without a unit means gigabytes. Raises ArgumentTypeError."""
+    limit = value_parsers.size(text, "gb")
+    if not 0 <= limit <= 10**15:
+        raise ArgumentTypeError(f"{text!r} is not a valid limit: write a size from 0 to 1000 TB, such as 500 MB")
+    return limit
+
+
+def limit_owner(home: Home, owner: NodeId, limit: int | None) -> None:
+    """Store at most `limit` bytes for an owner: 0 refuses it, and None removes its limit. Raises CommandError."""
+    if limit is not None and owner == public_node_id(home):
+        raise UsageError("that is this node's own ID: store.quota_gb limits the space for your own recordings")
+    with file_lock(home.version):  # config.toml itself cannot be locked, because saving replaces it
+        version = settings_version(home)
+        limits = {**owner_limits(home.config()), owner: limit}
+        text = " ".join(f"{node.hex()}={size}" for node, size in limits.items() if size is not None)
+        SettingsEdit.prepare(home, {"owner_limits": text}, version).save()
+    with suppress(CommandError):  # the call only saves a running daemon the wait until it next reads the file
+        ask(home.path, OWNERS)
