@@ -16,6 +16,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.records import pack
+from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
 from node.network_spec.network_file import (
     FILE_BYTES_MAX,
@@ -259,3 +260,18 @@ def test_newer_file_adds_payouts_and_keeps_the_network_id() -> None:
 def test_payouts_that_would_lose_money_are_refused(change: dict[str, Any], complaint: str) -> None:
     with pytest.raises(MalformedError, match=complaint):
         seal_terms(PayingTerms(GENESIS, 2, Millis(6), TERMS.bootstrap, replace(PAYOUTS, **change)), AUTHOR)
+
+
+def test_storage_terms_match_their_vector_and_keep_the_network_id() -> None:
+    terms = replace(TERMS, storage=StorageTerms(5, 17_520, 336))
+    text = write_file(seal_terms(terms, AUTHOR), [])
+    assert vector("network_v4")["network"] == {"id": TERMS.network.hex(), "file": text}
+    assert open_terms(read_file(text)) == terms
+    with pytest.raises(MalformedError, match="later release"):
+        read_file(text.replace("network 4", "network 5"))
+
+
+@pytest.mark.parametrize("storage", [StorageTerms(5, 0), StorageTerms(5, 719), StorageTerms(5, 720, 1 << 32)])
+def test_lease_out_of_bounds_is_refused(storage: StorageTerms) -> None:
+    with pytest.raises(MalformedError, match="a lease must"):
+        seal_terms(replace(TERMS, storage=storage), AUTHOR)
