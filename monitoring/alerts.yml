@@ -236,6 +236,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: recordings are under-replicated"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: LeaseOverdue
+        expr: max without (code) (lucid_finding{code=~"lease[.]overdue"}) > 0
+        for: 720m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the lease of the replicas is not being renewed"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: TrafficLimited
         expr: max without (code) (lucid_finding{code=~"traffic[.]limited"}) > 0
         for: 0m

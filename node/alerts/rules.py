@@ -116,6 +116,13 @@ RULES: Final = (
         "UpgradeMissed", Severity.WARNING, "the node does not follow the upgrade of its network", ("upgrade.missed",)
     ),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
+    AlertRule(
+        "LeaseOverdue",
+        Severity.WARNING,
+        "the lease of the replicas is not being renewed",
+        ("lease.overdue",),
+        12 * HOUR_MS,
+    ),
     AlertRule("TrafficLimited", Severity.WARNING, "the monthly traffic limit is nearly used up", ("traffic.limited",)),
     AlertRule("WitnessDenies", Severity.WARNING, "a witness keeps denying this node's work", ("witness.denying",)),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),

@@ -35,6 +35,8 @@ def storage_policy(context: DaemonContext, state: State | None, config: Config) 
         return policy
     at = state.checkpoint
     known = {*adverts, *(() if at.roster is None else at.roster.decisions)}
+    final_lag = context.calendar.epoch(context.host.clock.now()) - at.final.hour
+    is_on_time = context.chain is not None and context.chain.participant.is_on_time
     return policy._replace(
         excluded=frozenset(node for node in known if is_excluded(at.roster, node)),
         admitted=frozenset(at.key_of if at.roster is None else at.roster.admitted),
@@ -43,5 +45,6 @@ def storage_policy(context: DaemonContext, state: State | None, config: Config) 
             for node, credit in at.tally.sums.items()
             if credit.witnessed >= CONTRIBUTED_MB * max(1, credit.epochs)
         ),
-        is_current=at.final.hour >= context.calendar.epoch(context.host.clock.now()) - AWAKE_EPOCHS,
+        is_current=final_lag <= AWAKE_EPOCHS,
+        keeps_time=is_on_time and 0 <= final_lag <= AWAKE_EPOCHS,
     )

@@ -36,6 +36,7 @@ from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
+from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sessions.trial_restore import is_restored
 from node.store import redofile
@@ -239,7 +240,7 @@ def _lacks_recent_chunks(home: Home) -> bool:
 
 
 def check_backup(home: Home) -> Iterator[Finding]:
-    """Report a backup that is incomplete or overdue, and sessions that no backup protects."""
+    """Report a backup that is incomplete or overdue, an overdue lease, and sessions that no backup protects."""
     try:
         config = home.config()
     except CommandError:
@@ -256,6 +257,8 @@ def check_backup(home: Home) -> Iterator[Finding]:
     except CommandError:
         return  # reported by the checks of the records
     yield from (Finding(code, message) for code, message in status["backup_warnings"].items())
+    if (lease := status["lease"]) is not None and lease["overdue"]:
+        yield Finding("lease.overdue", describe_own_lease(lease))
     totals = status["protection"]
     command = backup_command(config.backup_to, "" if "backup.same_disk" in status["backup_warnings"] else account.place)
     if home.network.exists() and answers(home.path):

@@ -34,6 +34,7 @@ from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network, ledger_mode_of
+from node.network_spec.network_file import NetworkTerms
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
@@ -53,6 +54,7 @@ from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
 from node.sessions.replicas.replication_status import ReplicationTally, read_totals
 from node.sessions.storage.disk_budget import budgeted_replicas
+from node.sessions.storage.own_lease import OwnLease, read_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE, find_missing_disk
 from node.sessions.storage.tiers import chunks_of
 from node.sessions.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
@@ -114,6 +116,8 @@ class ProtectionStatus(TypedDict):
     """The protection of all sessions."""
 
     protection: ProtectionTotals
+    lease: OwnLease | None
+    """None unless the node's network has a lease."""
     backup_warnings: dict[str, str]
     """The problems of the backups, by the code under which `doctor` reports them."""
 
@@ -196,11 +200,15 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
     return running
 
 
+def _usable_network(home: Home) -> NetworkTerms | None:
+    with suppress(DamagedFileError):  # reported as `network_damage`
+        return joined_network(home)
+    return None
+
+
 def _on_disk(home: Home) -> _DiskStatus:
     """Return the status fields that can be read without a daemon."""
-    terms = None
-    with suppress(DamagedFileError):  # reported as `network_damage`
-        terms = joined_network(home)
+    terms = _usable_network(home)
     held = budgeted_replicas(home)
     return {
         "network": None if terms is None else terms.genesis.name,
@@ -288,8 +296,10 @@ def _backup_checks(home: Home, backups: KnownBackups) -> list[DestinationCheck]:
 def protection_status(home: Home, backups: KnownBackups | None = None) -> ProtectionStatus:
     """Return the protection of all sessions. No destination is contacted. Raises CommandError."""
     backups = backups or KnownBackups.load(home.backups)
+    terms = _usable_network(home)
     with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
         totals = backups.totals(reader, wall_ms())
+        lease = None if terms is None else read_own_lease(terms, reader, wall_ms())
         deleted = sessions_in(reader, DELETIONS) if backups.receipts else set()
     configured = home.config().backup_to
     active = [receipt for receipt in backups.receipts if not receipt.destination.is_retired]
@@ -303,7 +313,11 @@ def protection_status(home: Home, backups: KnownBackups | None = None) -> Protec
     findings += _deleted_copies(
         possible_copies(home.backups, backups.receipts, deleted), in_trial=is_trial(home.backups)
     )
-    return {"protection": totals, "backup_warnings": {finding.code: finding.mend for finding in findings}}
+    return {
+        "protection": totals,
+        "lease": lease,
+        "backup_warnings": {finding.code: finding.mend for finding in findings},
+    }
 
 
 def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:

@@ -304,6 +304,12 @@ CODES: Final = {
             "If the original is no longer in use, run `lucid-node backup replace-original`.",
         ),
         (
+            "lease.overdue",
+            WARN,
+            "No storage node has confirmed the lease of your replicas for a week.",
+            "Keep the node running and connected for a day, or back up the recordings.",
+        ),
+        (
             "backup.same_disk",
             WARN,
             "The backup is on the same physical disk as the data directory.",

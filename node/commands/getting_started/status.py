@@ -34,6 +34,7 @@ from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
+from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.compaction import should_compact
 
@@ -246,6 +247,8 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
             f"copies     {wanted} of each session, one on each other member that offers disk space and may store it; "
             f"up to {REPLICAS} as more members join"
         )
+    if lease := status.get("lease"):
+        yield f"lease      {describe_own_lease(lease)}"
     if status["replicas_owed"] and has_network:
         yield (
             f"pending    {format_count(status['replicas_owed'], 'replica')} of "

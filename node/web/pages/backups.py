@@ -27,6 +27,7 @@ from node.health.status import protection_status
 from node.home.data_directory import Home
 from node.jobs.start_at_login import login_start
 from node.sessions.protection import ProtectionTotals
+from node.sessions.storage.own_lease import OwnLease
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -54,6 +55,7 @@ class _BackupsView(TypedDict):
     destinations: list[_DestinationView]
     job: BackupsResult
     protection: ProtectionTotals
+    lease: OwnLease | None
     warnings: Mapping[str, str]
     """By the code of their finding."""
 
@@ -80,6 +82,7 @@ def backups(home: Home) -> _BackupsView:
         "destinations": [_view_of(home, each) for each in list_destinations(home)],
         "job": job,
         "protection": status["protection"],
+        "lease": status["lease"],
         "warnings": warnings,
     }
 

@@ -19,6 +19,7 @@ from babel.lists import format_list
 from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po
 from babel.numbers import get_decimal_symbol, get_group_symbol
+from babel.units import format_unit
 from markupsafe import Markup
 
 CATALOGUES: Final = Path(__file__).parent / "locale"
@@ -115,6 +116,14 @@ class Localizer:
     def length(self, ms: int) -> str:
         """Format a duration, such as 3 minutes."""
         return str(format_timedelta(timedelta(milliseconds=ms), threshold=1.5, locale=self.locale))
+
+    def term(self, ms: int) -> str:
+        """Format a promised duration in whole years, days or minutes. It is never rounded up."""
+        days = ms // 86_400_000
+        if not days:
+            return str(format_unit(ms // 60_000, "duration-minute", locale=self.locale))
+        count, unit = (days, "duration-day") if days % 365 else (days // 365, "duration-year")
+        return str(format_unit(count, unit, locale=self.locale))
 
 
 def commands(text: str) -> Markup:
