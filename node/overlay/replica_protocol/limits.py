@@ -86,7 +86,7 @@ class ReplicateLimits:
     seeds_max: int = 4
     """Epochs whose seeds are kept, since a challenge may come from a peer that is behind."""
     initial_terms: StorageTerms = ORIGINAL_TERMS
-    """The network's storage terms at the start. The host submits later ones as a command."""
+    """The network's storage terms. A daemon that adopts other terms builds its state machines anew."""
 
     @property
     def seen_ms(self) -> int:

@@ -5,8 +5,8 @@ to.
 
 Source: docs/internals/protocol.md §4.
 
-One owner may fill a share of the capacity. An owner's replicas spread over all other nodes, so R ÷ (number of owners)
-of each disk lets it store one average disk's worth. In a network of four that is the whole disk. A tenth of the
+One owner may fill a share of the capacity. An owner's replicas spread over all other nodes, so copies ÷ owners
+of each disk lets it store one average disk's worth. In a small club that is the whole disk. A tenth of the
 capacity is reserved in equal parts, so that an owner that joins late still finds space.
 """
 
@@ -42,13 +42,20 @@ LEAST_SHARE: Final = 4
 RESERVED_SHARE: Final = 10
 
 
-def allowance(capacity: int, floor: int, owner: NodeId, others: Collection[NodeId], held: Mapping[NodeId, int]) -> int:
+def allowance(
+    capacity: int,
+    floor: int,
+    owner: NodeId,
+    others: Collection[NodeId],
+    held: Mapping[NodeId, int],
+    copies: int = REPLICAS,
+) -> int:
     """Return the bytes that an owner may still add to this holder.
 
     `floor` is the least share, `others` the other nodes that offer storage, and `held` the bytes of each owner.
     """
     owners = len(others) + 1
-    share = max(floor, capacity // LEAST_SHARE, capacity * REPLICAS // owners)
+    share = max(floor, capacity // LEAST_SHARE, capacity * copies // owners)
     reserve = capacity // RESERVED_SHARE // owners
     unused = reserve * len(others) - sum(min(reserve, size) for node, size in held.items() if node in others)
     free = capacity - sum(held.values())
@@ -123,7 +130,7 @@ class OfferHandler:
     def _allowance(self, owner: NodeId, promised: Mapping[NodeId, int]) -> int:
         """Return the bytes that an owner may still send."""
         others = self._register.entities.keys() - {self._me, owner}
-        return allowance(self.most, self._limits.owner_bytes, owner, others, promised)
+        return allowance(self.most, self._limits.owner_bytes, owner, others, promised, self._register.terms.copies)
 
     def excess(self) -> int:
         """Return the bytes by which the stored and incoming replicas exceed this node's storage limit."""

@@ -13,7 +13,7 @@ Source: docs/internals/protocol.md §4, docs/internals/architecture.md.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Final, TypeAlias
 
@@ -115,20 +115,39 @@ class PlacementJobs:
         """Watched chunks for which the last job found no holder."""
         self.refusals: dict[NodeId, OfferAnswer] = {}
         """The nodes that have denied space to our own chunks and accepted none since."""
+        self._full: dict[tuple[NodeId, NodeId], int] = {}
+        """The smallest replica for which each candidate had no space in this epoch, by candidate and owner."""
         self._retry_at = NEVER
         self._retry_ms = limits.retry_ms
         self._has_new_candidate = False
+
+    def new_epoch(self, slot: int) -> None:
+        """Start an epoch, in which full candidates are asked again."""
+        self.slot = slot
+        self._full.clear()
 
     def begin(self, now: Millis, chunk: Digest, j: int, old: NodeId | None) -> list[Action]:
         """Start looking for a holder, unless a job for this replica is already running or queued."""
         if (chunk, j) in self._jobs or (chunk, j) in self._waiting:
             return []
+        if self._has_enough_jobs(chunk):
+            return []
         self._waiting[chunk, j] = old
         return self._pump(now)
 
+    def _has_enough_jobs(self, chunk: Digest) -> bool:
+        """Return whether our chunk has all its encodings, and the existing jobs will complete its copies."""
+        custody = self._custodies.get(chunk)
+        if custody is None or not custody.owned or custody.missing_replicas():
+            return False
+        return len(custody.ring) + self._count_jobs(chunk) >= self._custodies.copies
+
+    def _count_jobs(self, chunk: Digest) -> int:
+        return sum((chunk, j) in jobs for j in range(REPLICAS) for jobs in (self._jobs, self._waiting))
+
     def under_way(self, chunk: Digest) -> bool:
         """Return whether any replica of a chunk has a running or queued job. A holder repairs one at a time."""
-        return any((chunk, j) in jobs for j in range(REPLICAS) for jobs in (self._jobs, self._waiting))
+        return self._count_jobs(chunk) > 0
 
     def may_be_accepted(self, chunk: Digest) -> bool:
         """Return whether a node is fetching a replica of a chunk, or has yet to answer an offer of one."""
@@ -151,6 +170,7 @@ class PlacementJobs:
         """Schedule a retry because a new storage node has appeared, which running placements may not know."""
         self._retry_ms = self._limits.retry_ms
         self._has_new_candidate = True
+        self._full.clear()
         for job in self._jobs.values():
             job.retry = True
         if self._unplaced or (self._custodies.is_partial and self._custodies.totals.short):
@@ -229,6 +249,7 @@ class PlacementJobs:
             if number != j and (other := self._jobs.get((chunk, number))) is not None and other.candidate is not None
         }
         job.stage, job.offered, job.deadline = _Stage.QUEUED, Millis(0), Millis(now + self._queue_ms)
+        job.refused |= dict.fromkeys(self._known_full(custody, job.ranks))
         asked_last = {*custody.left, *self._custodies.barred(chunk)}
         job.candidate = next_holder(job.ranks, register.entities, taken, job.refused.keys() | asked_last)
         if job.candidate is None:
@@ -247,6 +268,23 @@ class PlacementJobs:
         elif self._occupied(now)[job.candidate] < self._limits.incoming_peer_max:
             actions.append(self._send_offer(now, key, job))
         return actions
+
+    def _known_full(self, custody: Custody, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Return the nodes not worth asking for a copy beyond the third, for which a club may never have space."""
+        if not REPLICAS <= len(custody.ring) < self._custodies.copies:
+            return []
+        deposit = custody.deposit
+        return [node for node in nodes if self._full.get((node, deposit.owner), deposit.size + 1) <= deposit.size]
+
+    def _on_full(self, now: Millis, key: JobKey, peer: NodeId) -> list[Action]:
+        """Skip a candidate without space, for this job and for the further copies that are queued for it."""
+        deposit = self._custodies[key[0]].deposit
+        self._full[peer, deposit.owner] = min(deposit.size, self._full.get((peer, deposit.owner), deposit.size))
+        behind = [other for other in self._queued_for(peer) if self._known_full(self._custodies[other[0]], [peer])]
+        return self._next(now, key, *behind)
+
+    def _queued_for(self, node: NodeId | None) -> list[JobKey]:
+        return [key for key, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == node]
 
     def _send_offer(self, now: Millis, key: JobKey, job: _Job) -> Send:
         custody = self._custodies[key[0]]
@@ -275,17 +313,16 @@ class PlacementJobs:
         known = self._seed_at(deposit.opened + REVEALED)
         return not first <= deposit.opened < end or (known is not None and known != deposit.seed)
 
-    def _next(self, now: Millis, key: JobKey) -> list[Action]:
+    def _next(self, now: Millis, *keys: JobKey) -> list[Action]:
         """Move to the next candidate after a refusal, failure or timeout."""
-        return self._pass_over(now, key) + self._pump(now)
+        return [action for key in keys for action in self._pass_over(now, key)] + self._pump(now)
 
     def _skip_unresponsive(self, now: Millis, key: JobKey) -> list[Action]:
         """Skip an unresponsive candidate, for this job and all jobs queued for it."""
         silent = self._jobs[key].candidate
         if silent in self._register.entities:
             self._silent[silent] = None
-        behind = [other for other, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == silent]
-        return [action for job_key in (key, *behind) for action in self._pass_over(now, job_key)] + self._pump(now)
+        return self._next(now, key, *self._queued_for(silent))
 
     def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:
         job = self._jobs[key]
@@ -328,7 +365,7 @@ class PlacementJobs:
             return self._pump(now)
         if job.stage is _Stage.ASKING or answer is not OfferAnswer.YES:
             job.retry |= job.stage is _Stage.OFFERED and answer in TRANSIENT_REFUSALS
-            return self._next(now, key)
+            return self._on_full(now, key, peer) if answer in frames.SPACE_REFUSALS else self._next(now, key)
         custody.copying[key[1]] = peer
         return [*self._custodies.save(custody), self._serve(now, key, job)]
 

@@ -22,7 +22,6 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import pack
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS, Registrant
-from consensus.replicas.terms import StorageTerms
 from node.overlay.machine import (
     Action,
     Channel,
@@ -86,7 +85,6 @@ ORDERS: Final = (
     AdoptReplicas,
     KeepAtMost,
     StoragePolicy,
-    StorageTerms,
     Fetched,
     SegmentsRead,
     Discarded,
@@ -212,7 +210,7 @@ class Replicator:
             del self._seeds[next(iter(self._seeds))]
         self._epoch = self._renewals.epoch = epoch
         self._custodies.now = now
-        self._placing.slot = self._slot()
+        self._placing.new_epoch(self._slot())
         self._frames.clear()
         self._watch.new_epoch()
         actions = self.withdrawals.remind() if epoch % self._limits.sync_hours == 0 else []
@@ -336,8 +334,6 @@ class Replicator:
                 return self._end_step(now, [*self._yielding.on_bound(now, order), Finished(call, None)])
             case StoragePolicy():
                 return self._end_step(now, [*self._on_policy(now, order), Finished(call, None)])
-            case StorageTerms():
-                return self._end_step(now, [*self._on_terms(now, order), Finished(call, None)])
             case Fetched():
                 actions, transfer = self._taking.on_fetched(order)
                 return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
@@ -368,18 +364,6 @@ class Replicator:
         if before.owner_limits != after.owner_limits and self._seeds:
             actions += self._yielding.on_epoch(now)
         return actions
-
-    def _on_terms(self, now: Millis, terms: StorageTerms) -> list[Action]:
-        self._register.terms = terms
-        if terms.copies == self._custodies.copies:
-            return []
-        self._custodies.copies = terms.copies
-        self._sweep.review_all()
-        actions: list[Action] = []
-        for custody in self._custodies.watched.values():
-            custody.placing_until = Millis(now + self._limits.repair_ms)  # or owner and holders would both add copies
-            actions += self._custodies.reindex(custody)
-        return actions + self._repairs.repair_watched(now)
 
     def _slot(self) -> int:
         return self._epoch * self._limits.hour_slots
