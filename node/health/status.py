@@ -132,6 +132,8 @@ class _LedgerStatus(TypedDict):
 class StoredStatus(_StoreStatus, _LedgerStatus, _WaitingPayouts, ProtectionStatus):
     """The status fields that always come from disk."""
 
+    network_copies: int | None
+    """The copies that the network keeps once it has enough members; None without a network."""
     payout_problems: list[PayoutProblem]
     payouts_due: list[DuePeriod]
     backup: BackupSummary | None
@@ -388,7 +390,9 @@ def describe_overdue(count: int) -> str:
 def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     backups = backups or KnownBackups.load(home.backups)
+    terms = _usable_network(home)
     return {
+        "network_copies": None if terms is None else terms.storage_terms.copies,
         **_store_status(home),
         **_ledger_status(home),
         **_payouts(home),

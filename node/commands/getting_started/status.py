@@ -242,10 +242,12 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
     count = status["sessions"] if has_network else sum(status["protection"][level] for level in LEVELS)
     yield f"sessions   {count}{': ' if levels else ''}{levels}{missing}"
     wanted = status.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
-    if wanted < REPLICAS:
+    most = status.get("network_copies") or REPLICAS
+    # Until another storage node is known, `wanted` is a default that says nothing about the members.
+    if wanted < REPLICAS or (wanted < most and status["sessions_replicated"]):
         yield (
             f"copies     {wanted} of each session, one on each other member that offers disk space and may store it; "
-            f"up to {REPLICAS} as more members join"
+            f"up to {most} as more members join"
         )
     if lease := status.get("lease"):
         yield f"lease      {describe_own_lease(lease)}"
