@@ -455,7 +455,11 @@ def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
         # One stall is proof, and whole epochs have no meaningful interval, but one run without a stall is not.
         longest if verdict or slow.seeds > 1 else _limited(longest, LAG_EPOCHS, ""),
         Answer("slots with a block", "%", _over(runs, "filled", 100), "consensus"),
-        Answer("blocks by the Server", "%", _over(runs, "server_share_blocks", 100), "consensus"),
+        *(
+            [Answer("blocks by the Server", "%", _over(runs, "server_share_blocks", 100), "consensus")]
+            if "server_share_blocks" in figures(runs)  # a run without blocks has no such share
+            else []
+        ),
     ]
 
 

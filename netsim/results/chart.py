@@ -19,6 +19,8 @@ PLOT: Final = 160
 ROW: Final = 24
 POINTS_MAX: Final = 600
 """The maximum number of points per series. Longer series are downsampled."""
+COLOURS: Final = 4
+"""The number of series that a panel can distinguish."""
 LETTER: Final = 7
 """The mean width of a character."""
 STYLE: Final = """
@@ -200,7 +202,7 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
 
     at = 12.0
     for number, one in enumerate(named if len(named) > 1 else ()):
-        parts.append(f'<rect class="bar s{number % 4}" x="{at:.0f}" y="{top + 21}" width="9" height="9" rx="2"/>')
+        parts.append(f'<rect class="bar s{number % COLOURS}" x="{at:.0f}" y="{top + 21}" width="9" height="9" rx="2"/>')
         parts.append(f'<text x="{at + 13:.0f}" y="{top + 30}">{html.escape(one.label)}</text>')
         at += 26 + LETTER * len(one.label)
     for value, label in shown:
@@ -217,7 +219,7 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
             f'y="{box["top"] + 14 + 16 * number}">{html.escape(label)}</text>'
         )
     for number, one in enumerate(panel.series):
-        parts += _marks(one, f"s{number % 4}{stroke_of(panel, number)}", x, y, box)
+        parts += _marks(one, f"s{number % COLOURS}{stroke_of(panel, number)}", x, y, box)
     return parts, box
 
 

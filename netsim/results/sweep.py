@@ -11,7 +11,7 @@ from netsim.catalogue import UnknownScenarioError, named
 from netsim.explain import describe_option
 from netsim.results import page
 from netsim.results.batch import format_interval, key_metrics
-from netsim.results.chart import LETTER, WIDTH, Axis, Figure, Panel, Series
+from netsim.results.chart import COLOURS, LETTER, WIDTH, Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.metrics import Metric
 from netsim.results.run import capitalise, table, write_charts
@@ -156,12 +156,12 @@ def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     )
 
 
-def _series(numbers: Mapping[str, Any], name: str, factor: float) -> tuple[Series, ...]:
+def _series(curves: Mapping[str, Sequence[Mapping[str, Any]]], name: str, factor: float) -> tuple[Series, ...]:
     """Return a line for each curve of a metric, dots for the runs that did not pass, and the intervals."""
     lines = []
     failed: dict[str, list[tuple[float, float]]] = {}
     ends = []
-    for others, points in _curves(numbers).items():
+    for others, points in curves.items():
         passed: list[tuple[float, float]] = []
         for point in (point for point in points if name in point["figures"]):
             figure = point["figures"][name]
@@ -179,6 +179,7 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     option = numbers["option"]
     label = f"{option}: {_describe_axis(numbers, option)}"
     axis = Axis(label if LETTER * len(label) < WIDTH else option)
+    curves = _curves(numbers)
     charts = []
     for number, (name, metric) in enumerate(_metrics(numbers).items(), 1):
         known = [point for point in numbers["points"] if name in point["figures"]]
@@ -187,9 +188,12 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
             + ("" if point["verdict"] == HELD else f" ({point['verdict']})")
             for point in (known[0], known[-1])
         )
-        panel = Panel(axis, Axis(metric.unit, 0), _series(numbers, name, metric.factor))
+        groups = [_series(curves, name, metric.factor)]
+        if len(groups[0]) > COLOURS:
+            groups = [_series({others: points}, name, metric.factor) for others, points in curves.items()]
+        panels = tuple(Panel(axis, Axis(metric.unit, 0), series) for series in groups if series)
         charts.append(
-            Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}; {last}", (panel,))
+            Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}; {last}", panels)
         )
     return charts
 

@@ -24,7 +24,9 @@ def _blaming(file: str) -> Iterator[None]:
     """Turn a failure of the designer's code into a usage error that names its line."""
     try:
         yield
-    except (Exception, SystemExit) as error:
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # an exit in the file must not pass for a finished run
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == file]
         location = f"{file}, line {lines[-1]}" if lines else file
         raise UnknownScenarioError(f"{location}: {type(error).__name__}: {error}") from error

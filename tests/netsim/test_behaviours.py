@@ -11,6 +11,8 @@ from netsim.__main__ import main
 from netsim.engine import replay
 from netsim.engine.checks import Broken
 from netsim.engine.faults import Plan
+from netsim.rewards.cases import stage
+from netsim.rewards.economy import Economy
 from netsim.scenarios import named, recipe
 
 pytestmark = pytest.mark.component
@@ -27,16 +29,29 @@ def _in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(tmp_path)
 
 
-def test_example_of_the_manual_gains_over_its_control_also_in_a_batch(capsys: pytest.CaptureFixture[str]) -> None:
+def test_example_of_the_manual_runs_alone_and_in_a_batch(capsys: pytest.CaptureFixture[str]) -> None:
     Path("mine.py").write_text(EXAMPLE)
     assert main([*RUN, "--seed=2"]) == 0
     alone = json.loads(capsys.readouterr().out)
     (row,) = alone["table"]
     assert row["strategy"] == "NightDenier"
-    assert row["startup_ratio"] > row["startup_control_ratio"]
+    assert row["startup_ratio"] != row["startup_control_ratio"]
     assert "--behaviour mine.py" in alone["command"]
     assert main([*RUN, "--seed=2", "--seeds=1"]) == 0
     assert json.loads(capsys.readouterr().out)["runs"][0]["table"] == [row]
+
+
+def test_example_costs_an_honest_node_credits() -> None:
+    Path("mine.py").write_text(EXAMPLE)
+    options = {"hour_slots": "3", "report_slots": "6", "colluders": "2", "away": "0"}
+    staged = stage(replace(recipe(named("poot-collude"), 3, 1, 400, options, Plan()), behaviour="mine.py"))
+    credited = []
+    for case in staged.simulations:
+        economy = Economy(1, case.operators, staged.spec, staged.slots, 0, rules_2_era=0)
+        economy.run(staged.slots)
+        credited.append(economy.state.checkpoint.tally.sums[economy.server].work)
+    control, denied = credited
+    assert 0.4 * control < denied < 0.75 * control
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,7 @@ BRIEF = {
     "economy": (120, EPOCHS),
 }
 """For each kind, the minutes and options of a run that observes little."""
+SAMPLE = {"content-eclipse", "desktops", "durability", "gossip-censor", "agree-dead", "poot-baseline", "poot-collude"}
 LONGER = {"bootstrap-gone": 30, "club-nights": 1_440, "club-founder-leaves": 660}
 
 
@@ -56,7 +57,9 @@ def test_defaults_fit_a_small_network_and_a_run_without_events_claims_nothing(na
     assert_no_empty_claim(numbers)
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize(
+    "name", [name if name in SAMPLE else pytest.param(name, marks=pytest.mark.long) for name in SCENARIOS]
+)
 def test_brief_run_is_held_only_if_everything_was_judged(
     name: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
