@@ -33,6 +33,7 @@ from node.network_spec.stage_revisions import describe_spans
 from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
+from node.sessions.owners.explanations import describe_handover, describe_refusals
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
 from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
@@ -217,6 +218,9 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
     replicas = format_count(status["replicas_held"], "replica")
     paused = "; paused, because their disk cannot be used" if DISK_FAILURE in status.get("failed_work", ()) else ""
     yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}{paused}"
+    if "handover" in status:  # a daemon that was started before an update does not report this
+        for index, line in enumerate(describe_handover(status["handover"])):
+            yield f"{'' if index else 'handover':<11}{line}"
     for line in describe_uncredited(status["replica_bytes_most"], status["replicas_held"], status["replica_bytes"]):
         yield f"           {line}"
     yield from _disk_lines(status)
@@ -257,6 +261,8 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
             f"{format_count(status['chunks_owed'], 'chunk')} "
             "waiting for storage nodes"
         )
+        if status["running"]:
+            yield from (f"refused    {line}" for line in describe_refusals(status.get("refusals", {}), status["node"]))
     for row in status["newest"]:
         copies = _copies(row, backups.protection(row), has_network=has_network)
         yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {copies}"

@@ -113,14 +113,18 @@ class Evictor:
             actions += self._remove_lapsed(self.excess())
         self._watch_more(now)
         for custody in self._surplus(self.excess()):
-            if _live(custody) >= self._copies_needed(custody) or (
-                is_leaving and has_lasting_copies(self._register, custody)
-            ):
+            if self._is_replaced(custody):
                 for holding in custody.holders.values():
                     holding.recall |= holding.live and not holding.has_passed_since(proved_since)
             elif not self._custodies.may_be_deleted(custody):
                 actions += self._placing.begin(now, custody.deposit.chunk, custody.mine, None)
         return actions
+
+    def _is_replaced(self, custody: Custody) -> bool:
+        """Return whether enough other nodes have signed for a chunk, so that only their proofs are missing."""
+        if _live(custody) >= self._copies_needed(custody):
+            return True
+        return self._me in self._register.policy.leaving and has_lasting_copies(self._register, custody)
 
     def _copies_needed(self, custody: Custody) -> int:
         return self._register.handover_copies(custody.deposit.owner, self._me)
