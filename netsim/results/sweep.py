@@ -188,10 +188,13 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
             + ("" if point["verdict"] == HELD else f" ({point['verdict']})")
             for point in (known[0], known[-1])
         )
-        groups = [_series(curves, name, metric.factor)]
-        if len(groups[0]) > COLOURS:
-            groups = [_series({others: points}, name, metric.factor) for others, points in curves.items()]
-        panels = tuple(Panel(axis, Axis(metric.unit, 0), series) for series in groups if series)
+        groups = {metric.unit: _series(curves, name, metric.factor)}
+        if len(curves) > 1 and (len(groups[metric.unit]) > COLOURS or len(numbers["axes"]) > 2):
+            groups = {
+                f"{metric.unit}, with {others}": _series({"": points}, name, metric.factor)
+                for others, points in curves.items()
+            }
+        panels = tuple(Panel(axis, Axis(unit, 0), series) for unit, series in groups.items() if series)
         charts.append(
             Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}; {last}", panels)
         )

@@ -256,8 +256,10 @@ def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run) -> None
     ran = [(point["nodes"], point["options"]["rules"], point["options"]["away"]) for point in result["points"]]
     assert ran == [*product((3, 4), (1, 2), (0.5, 30))]
     assert len({sweep.folder(Path(), point["settings"]) for point in result["points"]}) == 8
-    curves = sweep.figures(result)[0].panels[0].series
-    assert [curve.label for curve in curves] == [f"rules={rules}, nodes={nodes}" for nodes, rules, _ in ran[::2]]
+    panels = sweep.figures(result)[0].panels
+    assert [panel.y.label.partition("with ")[2] for panel in panels] == [
+        f"rules={rules}, nodes={nodes}" for nodes, rules, _ in ran[::2]
+    ]
 
 
 @pytest.mark.parametrize(
