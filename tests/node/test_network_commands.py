@@ -94,7 +94,7 @@ def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: P
         open_vault(Home(tmp_path / "a").vault.read_bytes(), None).identity,
     )
     assert terms is not None
-    named = PayingTerms(terms.genesis, 2, terms.issued, terms.bootstrap, PAYOUTS)
+    named = PayingTerms(terms.genesis, 2, terms.issued, terms.bootstrap, PAYOUTS, storage=terms.storage)
     paying.write_text(write_file(seal_terms(named, author), []))
     assert typed("b", "network", "update", paying)[0] == 0
     shown = [typed("b", "network", "show", file)[1]["treasury"] for file in (first, paying)]
@@ -283,8 +283,12 @@ def test_storage_terms_of_a_new_network(typed: Typed, tmp_path: Path, options, v
 
 
 def test_mistyped_storage_terms_are_refused(typed: Typed, tmp_path: Path) -> None:
-    for option in ("--copies=2", "--copies=8", "--lease=2", "--lease=0d", "--lease=24m", "--lease=29d", "--lease=101y"):
-        assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", tmp_path / "file", option)[0] == 2
+    create = ("a", "network", "create", "first", "--mode", "sandbox", "--out", tmp_path / "file")
+    for option in ("--copies=2", "--copies=8", "--lease=2", "--lease=0d", "--lease=101y"):
+        with pytest.raises(SystemExit, match="2"):
+            typed(*create, option)
+    for option in ("--lease=24m", "--lease=29d"):
+        assert "at least 30 days" in typed(*create, option)[2]
     assert not (tmp_path / "file").exists()
 
 

@@ -32,7 +32,7 @@ async def test_requests_are_set_shown_and_withdrawn(tmp_path: Path, monkeypatch:
         # A block that mints a reward has no room for its proposer's other calls, so a second node is needed.
         (home, author), (other, _) = create_nodes(Path(folder), 2, Carrier.LOOPBACK, TIMING, founders=2)
         first = load(home.network)[1]
-        terms = PayingTerms(first.genesis, 2, first.issued, first.bootstrap, PAYOUTS)
+        terms = PayingTerms(first.genesis, 2, first.issued, first.bootstrap, PAYOUTS, storage=first.storage)
         for each in (home, other):
             each.network.write_text(write_file(seal_terms(terms, author), []))
 

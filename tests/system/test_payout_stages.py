@@ -94,7 +94,7 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
             for chain in (old, new):
                 await chain.faucet.execute(TrxTransfer(chain.faucet.address, secrets.address, 2_000 * TRX))
             _, plain = load(folder / "file")
-            first = PayingTerms(plain.genesis, 2, plain.issued, plain.bootstrap, old.payouts)
+            first = PayingTerms(plain.genesis, 2, plain.issued, plain.bootstrap, old.payouts, storage=plain.storage)
             (folder / "2").write_text(write_file(seal_terms(first, secrets.identity), []))
             await trio.to_thread.run_sync(typed_here, member, "network", "update", f"{folder}/2")
 
