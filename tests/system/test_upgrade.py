@@ -226,3 +226,23 @@ async def test_club_with_release_0_3_0_upgrades(folder: Path, has_founder: bool)
         verdict = await typed(folder / "nobody", "verify", f"{folder}/new.tar", "--network", file)
         assert (verdict["valid"], verdict["anchored"]) == (True, "final")
     await run_release(released, folder / "nobody", "verify", f"{folder}/new.tar", "--network", first)
+
+
+@pytest.mark.long
+async def test_running_node_adopts_storage_terms_beside_a_member_that_cannot(folder: Path) -> None:
+    released = check_out_program("38064ca7", folder / "release")
+    homes = Homes(folder, programs={4: released})
+    homes.make(range(5))
+    for number in range(1, 5):
+        homes.set(number, "")
+    upgraded = str(folder / "upgraded")
+    async with AsyncExitStack() as daemons:
+        for number in range(5):
+            await daemons.enter_async_context(homes.daemon(number))
+        before = await homes.until(0, lambda status: status["holders_current"] + status["holders_outdated"] == 4)
+        assert before[-1]["copies_wanted"] == 3
+        await typed(homes.path(0), "network", "upgrade", "--rules", "2", "--copies", "5", "--yes", "--out", upgraded)
+        await homes.until(0, lambda status: status["copies_wanted"] == 4)
+        update = [*released, "--home", str(homes.path(4)), "network", "update", upgraded]
+        refused = await trio.run_process(update, capture_stderr=True, check=False)
+        assert (refused.returncode, b"its first line is not" in refused.stderr) == (USAGE, True)
