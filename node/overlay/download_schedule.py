@@ -28,6 +28,8 @@ TIMEOUTS: Final = 3
 """The number of consecutive timeouts, from a node that passes challenges, that counts as a refusal."""
 CONCLUSIVE: Final = 3
 """Consecutive failed replicas after which a holder rejects the other remembered ones without downloading them."""
+RETEST_EPOCHS: Final = 24
+"""Epochs until a holder then tries a node again that sent corrupt data. Trying one that refuses costs nothing."""
 
 
 class DownloadOutcome(Enum):
@@ -60,6 +62,7 @@ class _Account:
         self.timeouts = 0
         self.failures = 0
         """The replicas that have failed since the last intact one."""
+        self.retest_epoch = 0
         self.was_audited = False
 
 
@@ -73,6 +76,7 @@ class DownloadSchedule:
         self._inventory = inventory
         self._size_of = size_of
         self._budget = 0
+        self._epoch = 0
         self._outcome = DownloadOutcome.INTACT
         self._accounts: dict[NodeId, _Account] = {}
         """The storage node that was audited longest ago comes first."""
@@ -95,6 +99,7 @@ class DownloadSchedule:
     def run_epoch(self) -> Iterator[AuditDownload | RejectReplica]:
         """Yield an epoch's downloads, and the commands that replace the storage nodes which fail them."""
         self._budget = min(self._budget + EPOCH_BYTES, EPOCH_BYTES)
+        self._epoch += 1
         audited = 0
         for node, account in sorted(self._accounts.items(), key=lambda entry: entry[1].was_audited):
             if account.failures and not account.timeouts:
@@ -117,7 +122,7 @@ class DownloadSchedule:
             account.recent.pop(chunk, None)
             was_due = account.was_audited = True
             is_ours = deposit.owner == self._me
-            if has_failed and not is_ours and account.failures >= CONCLUSIVE:
+            if not is_ours and account.failures >= CONCLUSIVE and (has_failed or self._epoch < account.retest_epoch):
                 yield RejectReplica(chunk, node, is_corrupt=False)
                 continue
             download = AuditDownload(node, chunk, deposit.roots[j], deposit.size)
@@ -149,6 +154,8 @@ class DownloadSchedule:
         account.timeouts = account.timeouts + 1 if outcome is DownloadOutcome.TIMED_OUT else 0
         if outcome is DownloadOutcome.INTACT:
             account.failures = 0
+        if outcome is DownloadOutcome.CORRUPT:
+            account.retest_epoch = self._epoch + RETEST_EPOCHS
         if outcome is DownloadOutcome.TIMED_OUT and account.timeouts < TIMEOUTS:
             account.recent.clear()  # it may be offline, so it is tried again only after it has passed a challenge
         return DownloadOutcome.REFUSED if account.timeouts >= TIMEOUTS else outcome

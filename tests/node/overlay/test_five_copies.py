@@ -234,6 +234,14 @@ def test_holders_replace_a_withholder_without_the_owner(failure):
     assert max(count for (_, node), count in downloads.items() if node == withholder) <= 5 * CONCLUSIVE
 
 
+def test_corrupt_holder_that_a_club_cannot_replace_costs_two_downloads_a_day():
+    world, _ = filled(5, count=6)
+    world.kill(OWNER)
+    liar = node_id(1)
+    downloads = run_audits(world, 48, lambda node: DownloadOutcome.CORRUPT if node == liar else DownloadOutcome.INTACT)
+    assert 0 < max(count for (_, node), count in downloads.items() if node == liar) <= 2 * CONCLUSIVE + 2 * 2
+
+
 def test_audits_of_honest_holders_keep_to_the_budget():
     world, chunks = filled(6, count=10)
     world.kill(OWNER)
