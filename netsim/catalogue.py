@@ -366,17 +366,17 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             {
                 "lease_d": 730,
                 "copies": 5,
-                "owners": 3,
+                "owners": 2,
                 "owners_leaving": 20,
                 "departures": 10,
-                "disk_chunks": 72,
+                "disk_chunks": 22,
                 "halt_d": 0,
             },
             _nothing,
             _no_work,
             settle_min=24 * 60,
             kind="leases",
-            nodes=8,
+            nodes=7,
         ),
         *(
             Scenario(name, shows, minutes, {**_SIEGE, **options}, _nothing, _no_work, settle_min=0, kind="siege")

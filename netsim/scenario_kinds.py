@@ -217,8 +217,8 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         Model(
             ("the daemon's replication: placement, challenges, repair, deletion, leases and the removal of replicas",),
             (
-                "time: an epoch lasts a day, and a silent storage node is replaced after six",
-                "owners: one chunk a month, of which each keeps its first and its newest three",
+                "time: an epoch lasts a day, and a silent storage node is replaced after twenty",
+                "owners: one chunk a quarter, of which each keeps its first and its newest",
                 "one further owner never leaves, but is away for three quarters of each lease",
                 "the peer directory and the chain: every running node is given their state each day",
             ),

@@ -1,7 +1,7 @@
 """The lease simulation: owners record for years and depart without deleting, on disks too small for it all.
 
-Every node runs the daemon's replication (netsim.replicas.holder), with epochs of a day so that years take seconds.
-Each owner records one chunk a month and deletes it after KEPT_DAYS, except its first, which outlives any lease. Owners
+Every node runs the daemon's replication (netsim.replicas.holder), with epochs of a day to keep years affordable.
+Each owner records one chunk a quarter. It keeps the newest, and its first, which outlives any lease. Owners
 and storage nodes leave at even intervals, the longest-serving first, and are replaced by new identities. The first
 owner never leaves, but is away for three quarters of a lease at a time.
 """
@@ -35,11 +35,11 @@ from node.overlay.tenancy.reclaim import ReplicaReclaimed
 
 DAY_MS: Final = 24 * HOUR_MS
 MONTH_DAYS: Final = 30
-KEPT_DAYS: Final = 90
+QUARTER_DAYS: Final = 90
 LISTED_DAYS: Final = 7
 """The lifetime of a peer directory entry."""
 PLACING_DAYS: Final = 10
-"""The time by which a recording must have all its copies. It allows for a repair after a departure."""
+"""The time by which a recording must have all its copies."""
 REPLICA_BYTES: Final = len(holder.replica(Digest(b""), 0))
 
 
@@ -171,15 +171,15 @@ def _replicas(chunk: Digest) -> dict[Digest, bytes]:
     return {segment_root(data): data for data in (holder.replica(chunk, j) for j in range(REPLICAS))}
 
 
-def daily_limits(terms: StorageTerms, disk_chunks: int) -> ReplicateLimits:
+def daily_limits(terms: StorageTerms, disk_chunks: int, challenge_days: int) -> ReplicateLimits:
     """Return the replication limits for epochs of a day, and disks that hold `disk_chunks` replicas."""
     return ReplicateLimits(
         epoch_ms=DAY_MS,
         era_hours=MONTH_DAYS,
         overlap_hours=7,
-        challenge_hours=3,
-        sync_hours=7,
-        repair_ms=6 * DAY_MS,
+        challenge_hours=challenge_days,
+        sync_hours=2 * challenge_days,
+        repair_ms=2 * challenge_days * DAY_MS,
         quota_bytes=disk_chunks * REPLICA_BYTES,
         initial_terms=terms,
     )
@@ -220,7 +220,7 @@ class LeaseStage:
         if day % 7 == 0:
             self.samples.append(network.measure_use())
         for owner in (self._traveller, *self._owners):
-            if owner.up and (day + 7 * owner.index) % MONTH_DAYS == 0:
+            if owner.up and (day + 7 * owner.index) % QUARTER_DAYS == 0:
                 self._record(owner)
         self._travel()
         while self.counts["owners_departed"] < day * len(self._owners) * options["owners_leaving"] // (
@@ -245,8 +245,8 @@ class LeaseStage:
 
     def _record(self, owner: Node) -> None:
         chunks = self._recordings.setdefault(owner.id, [])
-        if len(chunks) > KEPT_DAYS // MONTH_DAYS:
-            self.world.command(owner.index, WithdrawChunk(chunks.pop(1)))
+        if len(chunks) > 1:
+            self.world.command(owner.index, WithdrawChunk(chunks.pop()))
         chunks.append(self.measures.record(owner))
         self._await_copies(owner, chunks[-1], PLACING_DAYS)
 
@@ -311,5 +311,5 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> LeaseStage:
         raise InvalidOptionsError("disk_chunks must be at least 1, and departures and owners_leaving below 100")
     if recipe.plan.faults:
         raise InvalidOptionsError("leases does not support faults: use the options departures and halt_d")
-    limits = daily_limits(StorageTerms(copies, options["lease_d"] or None), options["disk_chunks"])
+    limits = daily_limits(StorageTerms(copies, options["lease_d"] or None), options["disk_chunks"], challenge_days=10)
     return LeaseStage(LeaseNetwork(recipe.seed, limits, recorded), recipe.nodes, options)

@@ -23,7 +23,7 @@ class Club(LeaseNetwork):
     """Storage nodes with space for four replicas and the reserve, and an owner of `chunks` that is switched off."""
 
     def __init__(self, holders: int = 3, chunks: int = 4, term: int | None = TERM) -> None:
-        super().__init__(1, daily_limits(StorageTerms(3, term), 5))
+        super().__init__(1, daily_limits(StorageTerms(3, term), 5, challenge_days=3))
         for _ in range(holders):
             self.add_node(is_holder=True)
         self.owner, self.newcomer = self.add_node(is_holder=False), self.add_node(is_holder=False)
@@ -167,7 +167,7 @@ def test_lost_or_damaged_records_restart_the_count(row: bytes) -> None:
 def test_adopted_lease_starts_afresh(earlier_term: int | None) -> None:
     club = Club(chunks=1, term=earlier_term)
     club.wait(LAPSE)
-    club.limits = daily_limits(StorageTerms(3, TERM, club.day), 5)
+    club.limits = daily_limits(StorageTerms(3, TERM, club.day), 5, challenge_days=3)
     for node in club.holders:
         club.stop(node)
         club.world.start(node)
