@@ -26,6 +26,7 @@ EPOCHS = {"hour_slots": 3, "era_hours": 3, "report_slots": 6}
 BRIEF = {
     "overlay": (23, {"join_s": 1, "messages": 3, "look_ups": 0, "churn_min": 5, "cut_min": 1, "desktops": 2}),
     "durability": (1_600, {"chunks": 1}),
+    "leases": (2_880, {}),
     "siege": (0, {"rate": 5, "sybils": 20}),
     "agreement": (30, EPOCHS),
     "economy": (120, EPOCHS),
