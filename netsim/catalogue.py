@@ -30,7 +30,7 @@ Options = Mapping[str, int]
 DECIMAL_OPTIONS: Final = frozenset(
     {
         *("rate", "down", "away", "sessions", "share", "dead", "lost", "crooked"),
-        *("departures", "disks", "rot", "target_ppm", "replace_d", "shocks"),
+        *("departures", "owners_leaving", "disks", "rot", "target_ppm", "replace_d", "shocks"),
     }
 )
 """The rates and percentages that accept decimals."""

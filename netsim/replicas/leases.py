@@ -299,10 +299,8 @@ class RecordingsPlaced(Check):
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> LeaseStage:
     """Build a lease simulation from a run's settings. Raise InvalidOptionsError for invalid options."""
-    options = {name: int(value) for name, value in recipe.option_values().items()}
+    options = recipe.option_values()
     copies = options["copies"]
-    if options != recipe.option_values():
-        raise InvalidOptionsError("the options of this scenario must be whole numbers")
     if not REPLICAS <= copies <= COPIES_MAX:
         raise InvalidOptionsError(f"copies is {copies}: must be from {REPLICAS} to {COPIES_MAX}")
     if recipe.nodes < copies:
