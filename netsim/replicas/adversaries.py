@@ -4,7 +4,7 @@
     Fickle      passes challenges for two days and then returns corrupt bytes; always serves corrupt downloads
     Withholder  passes every challenge, but serves corrupt downloads
 
-Challenges detect the first two. They cannot detect the third, because it does have the data.
+Challenges detect the first two. Only a download audit detects the third, because it does have the data.
 
 Source: docs/internals/protocol.md §4. The two days are an assumption.
 """

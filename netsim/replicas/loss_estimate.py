@@ -120,6 +120,8 @@ def weigh_loss(runs: Sequence[Mapping[str, Any]]) -> RateFinding:
         return RateFinding(HELD, sentence)
     if runs[0].get("faults"):
         sentence += ". Only the count covers a fault plan"
+    elif (repairs := sum(run["repairs"] for run in runs)) < REPAIRS_NEEDED:
+        sentence += f". The formula requires {REPAIRS_NEEDED} repairs, but has {repairs or 'none'}"
     elif ACCURACY * sum(_weighted(runs, "lost_a_year_closed_form")) > target:
         sentence += f". The formula confirms only a target that is {ACCURACY} times its value"
     fix = "raise --minutes, chunks or --seeds, or check only the other invariants with --option target_ppm=0"

@@ -29,7 +29,7 @@ MOST = tuple(range(NODES - 1))
 
 def simulate(days: int, *faults: Fault, **options: int) -> DurabilityStage:
     """Simulate 20 storage nodes and 20 chunks. By default the given faults are the only departures or failures."""
-    usual = {"departures": 0, "liars": 0, "chunks": 20, "target_ppm": 0, **options}
+    usual = {"copies": REPLICAS, "departures": 0, "liars": 0, "chunks": 20, "target_ppm": 0, **options}
     what = recipe(
         named("durability"), NODES, 1, days * 24 * 60, {key: str(value) for key, value in usual.items()}, Plan(faults)
     )
@@ -108,7 +108,7 @@ def test_frozen_or_partitioned_replicas_are_temporarily_unreadable() -> None:
                 NODES,
                 1,
                 5 * 24 * 60,
-                {"departures": "0", "liars": "0", "chunks": "20"},
+                {"copies": "3", "departures": "0", "liars": "0", "chunks": "20"},
                 Plan(faults),
             )
         )
@@ -187,7 +187,7 @@ def test_disk_faults_require_durability_scenario() -> None:
 def test_cli_reports_chunks_lost_with_their_storage_nodes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "gone.toml").write_text(
         'base = "durability"\nnodes = 20\nminutes = 8640\n[options]\ndepartures = 0\nliars = 0\nchunks = 20\n'
-        f"[[faults.gone]]\nnodes = {list(MOST)}\nat = {4 * DAY_MS}\n"
+        f"copies = 3\n[[faults.gone]]\nnodes = {list(MOST)}\nat = {4 * DAY_MS}\n"
     )
     assert main(["run", str(tmp_path / "gone.toml"), "--json", "--out", str(tmp_path / "out")]) == BROKE
     numbers = json.loads(capsys.readouterr().out)

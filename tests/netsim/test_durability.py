@@ -18,9 +18,11 @@ from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.replicas import holder
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN, TURN_MS, Fickle, Forgetful, lot
-from netsim.replicas.census import YEAR_MS, Census, closed_form, poisson_bounds
+from netsim.replicas.census import Census, poisson_bounds
 from netsim.replicas.durability import DurabilityStage, InvalidOptionsError, stage
 from netsim.replicas.holder import Disk, corrupt, replica
+from netsim.replicas.loss import YEAR_MS
+from netsim.replicas.loss_estimate import loss_numbers
 from netsim.replicas.population import MONTH_MS, PLACING_MS, exponential, lifetime_ms
 from netsim.scenarios import keys_of, named, recipe
 from node.exits import USAGE
@@ -34,15 +36,15 @@ TRUE = {"liars": 0}
 QUIET = {"departures": 0, "chunks": 12, "challenge_h": 6, **TRUE}
 
 
-def build_stage(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[DurabilityStage, int]:
-    """Return a stage and the time at which its run ends."""
-    texts = {key: str(value) for key, value in options.items()}
+def build_stage(nodes: int, days: int, seed: int = 1, **options: float) -> tuple[DurabilityStage, int]:
+    """Return a stage and the time at which its run ends. It has three copies by default, which run fastest."""
+    texts = {key: str(value) for key, value in {"copies": REPLICAS, **options}.items()}
     what = recipe(named("durability"), nodes, seed, days * 24 * 60, texts, Plan())
     built = stage(what)
     return built, built.world.now + what.duration_ms
 
 
-def simulate(nodes: int, days: int, seed: int = 1, **options: int) -> DurabilityStage:
+def simulate(nodes: int, days: int, seed: int = 1, **options: float) -> DurabilityStage:
     """Run a stage with its checks and return it."""
     built, end = build_stage(nodes, days, seed, **options)
     built.broken = judge(built.world, end, built.checks)
@@ -198,8 +200,8 @@ def test_any_consecutive_range_has_requested_share_of_cheaters(
 @pytest.mark.component
 def test_loss_rate_under_heavy_churn_matches_theory() -> None:
     done = simulate(30, 40, 2, departures=95, repair_h=48, challenge_h=24, chunks=60, target_ppm=0, **TRUE)
-    numbers = done.measures.numbers()
-    expected, _ = done.measures.expected()
+    numbers = done.measures.numbers() | loss_numbers(done.population)
+    expected = numbers["lost_expected"]
     low, high = poisson_bounds(numbers["lost"], 0.001)
     assert numbers["lost"] > 3
     assert low < expected < high  # the time spent on a single replica predicts the count
@@ -211,7 +213,7 @@ def test_real_signatures_give_same_replica_counts() -> None:
     what = recipe(named("durability"), 8, 1, 3 * 24 * 60, {"departures": "0", "chunks": "3", "liars": "0"}, Plan())
     built = stage(what, keys=keys_of)
     assert judge(built.world, built.world.now + what.duration_ms, built.checks) is None
-    assert copies(built.measures) == [3] * 3
+    assert copies(built.measures) == [5] * 3
 
 
 @pytest.mark.component
@@ -239,6 +241,11 @@ def test_run_fails_if_chunk_cannot_get_three_storage_nodes() -> None:
         {"repair_h": 0},
         {"chunks": 0},
         {"repair_h": 6, "challenge_h": 4},
+        {"copies": 2},
+        {"copies": 8},
+        {"shocks": 366},
+        {"shock_share": 101},
+        {"replace_d": 3_651},
         {"liars": 51},
         {"withholders": 51},
         {"liars": 4},  # 4 % of 20 nodes is less than one
@@ -274,13 +281,6 @@ def test_poisson_bounds_match_reference_tables(count: int, low: float, high: flo
     assert poisson_bounds(count) == pytest.approx((low, high), abs=1e-3)
 
 
-def test_closed_form_is_half_the_design_estimate_for_exponential_repairs() -> None:
-    mean = lifetime_ms(20)
-    assert mean is not None
-    for hours, rate in ((6, 5.6e-5), (24, 8.7e-4), (48, 3.4e-3)):
-        assert 2 * closed_form(mean, hours * HOUR_MS) == pytest.approx(rate, rel=0.1)
-
-
 def parse_result(out: str) -> dict[str, Any]:
     numbers: dict[str, Any] = json.loads(out)
     return numbers
@@ -289,7 +289,7 @@ def parse_result(out: str) -> dict[str, Any]:
 @pytest.mark.component
 def test_run_writes_report_and_exit_code_reflects_target(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "durability", "--nodes", "12", "--seed", "2", "--minutes", str(20 * 24 * 60), "--json"]
-    words += ["--option", "chunks=6", "--option", "challenge_h=6"]
+    words += ["--option", "chunks=6", "--option", "challenge_h=6", "--option", "copies=3"]
     assert main([*words, "--option", "departures=50", "--out", str(tmp_path)]) == BROKE
     numbers = parse_result(capsys.readouterr().out)
     assert (numbers["lost"], numbers["verdict"]) == (0, "inconclusive")  # a third of a chunk-year proves nothing

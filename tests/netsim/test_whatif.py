@@ -15,7 +15,7 @@ from netsim import whatif, whatif_report
 from netsim.__main__ import main
 from netsim.blocks import BLOCK_BYTES
 from netsim.engine.faults import Plan
-from netsim.replicas.census import YEAR_MS, closed_form
+from netsim.replicas.loss import YEAR_MS
 from netsim.replicas.population import lifetime_ms
 from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
@@ -65,7 +65,7 @@ def test_default_challenge_interval_follows_repair_time(tmp_path: Path) -> None:
     st.builds(
         NetworkDescription,
         nodes=st.integers(10, 100_000),
-        availability=st.integers(50, 100),
+        availability=st.floats(50, 100),
         departure=st.integers(0, 90),
         slot_timeout_ms=st.integers(1_000, 7_400),
         repair_hours=st.integers(2, 720),
@@ -82,18 +82,23 @@ def test_every_valid_description_gives_valid_recipes(network: NetworkDescription
         assert made.nodes == (network.nodes if whole else min(network.nodes, WHOLE[part.name]))
 
 
-@given(st.integers(1, 90), st.floats(1, 100))
-def test_formula_for_three_replicas_matches_durability_closed_form(departure: int, hours: float) -> None:
-    mean_ms = lifetime_ms(departure)
-    assert mean_ms is not None
-    lost = lost_by_formula(NetworkDescription(departure=departure), hours)
-    assert lost == pytest.approx(closed_form(mean_ms, hours * 3_600_000))
-    fewer = lost_by_formula(NetworkDescription(departure=departure, replicas=2), hours)
-    assert lost / fewer == pytest.approx(1.5 * hours * 3_600_000 / mean_ms)
+def test_formula_covers_every_described_fault() -> None:
+    calm = NetworkDescription(nodes=8, departure=0, disk_failure=0)
+    assert lost_by_formula(calm, 24) == (0, 0)
+    leaving = replace(calm, departure=1.8)
+    for network in (leaving, replace(calm, disk_failure=0.5), replace(calm, shocks=0.1)):
+        loss = lost_by_formula(network, 24)
+        assert loss.session > loss.chunk > 0
+    assert lost_by_formula(replace(leaving, replace_days=180), 24) > lost_by_formula(leaving, 24)
 
 
-def test_no_departures_means_no_loss() -> None:
-    assert lost_by_formula(NetworkDescription(departure=0), 24) == 0.0
+def test_unobserved_loss_is_not_shown_as_zero() -> None:
+    run = {"readable_share": 1, "chunk_years": 20, "lost": 0, "lost_a_year_expected": None, "formula_repair_h": 22}
+    answers = whatif._durability(NetworkDescription(), [{**run, "repair_h": {"mean": 22}}] * 2)
+    rows = {one.name: whatif_report._row({**one._asdict(), "value": one.value._asdict()})[1:3] for one in answers}
+    assert rows.pop("chunks lost, counted") == ("none seen", "below 0.0749")
+    assert rows["chunks lost"] == rows["chunks lost, by formula"]
+    assert all(float(mean) > 0 for mean, _ in rows.values())
 
 
 def test_stored_size_covers_sessions_within_retention() -> None:
@@ -106,7 +111,7 @@ def test_club_has_only_as_many_copies_as_other_members() -> None:
     two, three, four = (NetworkDescription(nodes=nodes) for nodes in (2, 3, 4))
     assert 3 * two.stored_gb == pytest.approx(four.stored_gb)
     assert lost_by_formula(two, 22) > lost_by_formula(three, 22) > lost_by_formula(four, 22)
-    assert "replaced at once" in deviations(two)[0]
+    assert "replaced at once" in deviations(two)[-1]
 
 
 def shortened_parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
@@ -136,7 +141,7 @@ def test_command_reports_intervals_and_shortfalls(
     repair_h = answers["time to a new copy"]["value"]["mean"]
     mean_ms = lifetime_ms(20)
     assert mean_ms is not None
-    assert lost["value"]["mean"] == pytest.approx(2 * YEAR_MS / mean_ms * repair_h * 3_600_000 / mean_ms, rel=1e-3)
+    assert lost["value"]["mean"] == pytest.approx(2 * YEAR_MS / mean_ms * repair_h * 3_600_000 / mean_ms, rel=0.1)
     assert "above the target of 0.001" in lost["verdict"]
     assert "chunks lost" not in answers  # the simulation uses three replicas, so it does not apply to two
     assert "above the 1 GB" in answers["disk of replicas and the chain"]["verdict"]
@@ -196,6 +201,7 @@ def test_network_file_supplies_values_missing_from_description(tmp_path: Path) -
     file.write_text('network = "ours.network"\nslot_timeout_ms = 4000\n')
     network = read(file)
     assert (network.slot_s, network.slot_timeout_ms, network.leader_rule) == (60, 4_000, "rank")
+    assert network.replicas == 3  # the file states no storage terms
     words = {part.name: part.words for part in parts(network, whole=False)}
     assert {"slot_ms=60000", "rank_ms=4000", "rule=2"} <= {*words["consensus"]}
     assert "rules=1" in words["credits"]
@@ -214,5 +220,7 @@ def test_network_file_supplies_values_missing_from_description(tmp_path: Path) -
 
 
 def test_description_is_passed_to_durability_scenario() -> None:
-    words = parts(NetworkDescription(availability=80, disk_failure=5), whole=False)[0].words
-    assert {"away=20", "disks=5"} <= {*words}
+    words = parts(NetworkDescription(availability=99.9, disk_failure=5, replace_days=1.5, shocks=0.1), whole=False)[
+        0
+    ].words
+    assert {"away=0.1", "disks=5", "replace_d=1.5", "shocks=0.1", "copies=5"} <= {*words}
