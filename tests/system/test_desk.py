@@ -19,7 +19,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import BY_ID, Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
-from tests.system.waiting import PATIENCE_S, awaited
+from tests.system.waiting import PATIENCE_S, awaited, within
 from tests.system.windows import window_manager
 
 pytestmark = pytest.mark.system
@@ -49,7 +49,7 @@ class Program:
     async def until(self, part: str) -> str:
         """Wait for output containing `part`, and return it from there to the end of the line."""
         assert self._process.stdout is not None
-        with trio.fail_after(PATIENCE_S):
+        with within(lambda: f"no {part!r} in {self.output!r}"):
             while part not in self.output or "\n" not in self.output.partition(part)[2]:
                 more = await self._process.stdout.receive_some()
                 assert more, f"it ended, having said {self.output!r}"
