@@ -11,7 +11,7 @@ from tests.node.sessions.test_network import Network, record, until
 from tests.node.sessions.test_small_networks import wait_until_replicated
 from tests.pipeline.sessions import small
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.long]  # challenges must be answered within 1.5 s
 
 
 async def test_holders_stop_counting_only_the_node_that_refuses_downloads(tmp_path, monkeypatch):
