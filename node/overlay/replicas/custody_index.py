@@ -135,6 +135,8 @@ def read_owner_bytes(rows: Iterable[tuple[RowKey, bytes]]) -> dict[NodeId, int]:
         match key, read_fields(row):
             case (_, bytes(owner)), [int(size)]:
                 owner_bytes[NodeId(owner)] = size
+            case _:
+                pass
     return owner_bytes
 
 

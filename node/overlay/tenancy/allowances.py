@@ -120,4 +120,6 @@ class OwnerAllowances:
             match key, read_fields(row):
                 case (_, _, bytes(owner)), [int(size)]:
                     drawn[NodeId(owner)] = size
+                case _:
+                    pass
         return drawn
