@@ -351,8 +351,8 @@ class PlacementJobs:
         del self._exchanges[exchange]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
-        if custody.owned:
-            self._note_answer(peer, answer)
+        if custody.owned and answer in frames.SPACE_REFUSALS:
+            self.refusals[peer] = answer
         if job.stage is _Stage.ASKING and answer in {OfferAnswer.YES, OfferAnswer.HELD}:
             custody.owner_until = Millis(now + self._limits.transfer_ms)
             return self.drop(now, key)
@@ -368,12 +368,6 @@ class PlacementJobs:
             return self._on_full(now, key, peer) if answer in frames.SPACE_REFUSALS else self._next(now, key)
         custody.copying[key[1]] = peer
         return [*self._custodies.save(custody), self._serve(now, key, job)]
-
-    def _note_answer(self, peer: NodeId, answer: OfferAnswer) -> None:
-        if answer in frames.SPACE_REFUSALS:
-            self.refusals[peer] = answer
-        elif answer is OfferAnswer.YES:
-            self.refusals.pop(peer, None)
 
     def resume(self, now: Millis, key: JobKey, candidate: NodeId) -> list[Action]:
         """Resume a placement whose storage node was fetching the replica when this node stopped."""
