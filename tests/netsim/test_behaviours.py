@@ -43,7 +43,8 @@ def test_example_of_the_manual_runs_alone_and_in_a_batch(capsys: pytest.CaptureF
 
 def test_example_costs_an_honest_node_credits() -> None:
     Path("mine.py").write_text(EXAMPLE)
-    options = {"hour_slots": "3", "report_slots": "6", "colluders": "2", "away": "0"}
+    # Reports take up to ten slots to arrive, and must not expire first.
+    options = {"hour_slots": "3", "report_slots": "12", "colluders": "2", "away": "0"}
     staged = stage(replace(recipe(named("poot-collude"), 3, 1, 400, options, Plan()), behaviour="mine.py"))
     credited = []
     for case in staged.simulations:

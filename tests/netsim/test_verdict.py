@@ -14,7 +14,7 @@ from netsim.catalogue import SCENARIOS
 from netsim.consensus.scenarios import own_faults
 from netsim.engine.faults import InvalidPlanError, Plan, parse
 from netsim.replicas.durability import InvalidOptionsError
-from netsim.results import sweep
+from netsim.results import batch, sweep
 from netsim.results.chart import read, share_of, stroke_of, with_limits
 from netsim.results.significance import share_interval, trials_needed
 from netsim.scenario_kinds import Instrumentation, kind_of
@@ -243,7 +243,9 @@ def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait
     assert [sum(count for _, count in one.points) for one in (final, overdue)] == [result["checkpoints_final"], 1]
 
 
-def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run) -> None:
+def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Starting eight processes would cost far more than the simulations.
+    monkeypatch.setattr(batch, "play", lambda words, *_: batch.Batch((run(*words)[1],), partial=False))
     words = (
         "poot-baseline",
         "--minutes=90",
