@@ -143,14 +143,14 @@ def check_storage(held: NetworkTerms, terms: NetworkTerms, name: str, epoch: int
         return
     raise UsageError(
         f"{name} {problem}: ask the founder or a voter that has this node's network file to set the terms again "
-        "with `lucid-node network upgrade --copies N --lease DURATION`; nothing was changed"
+        "with `lucid-node network upgrade --copies COUNT --lease TIME`; nothing was changed"
     )
 
 
 def _repeat_command(terms: NetworkTerms) -> str:
     """Return the command with which a voter proposes the same terms again."""
     if terms.amendment and terms.amendment.storage and terms.adoption is None:
-        return "lucid-node network upgrade --copies N --lease DURATION"
+        return "lucid-node network upgrade --copies COUNT --lease TIME"
     if terms.adoption is None:
         return "lucid-node network upgrade --bootstrap NODE@MULTIADDR"
     if terms.adoption.rules < RULES_3:

@@ -28,6 +28,7 @@ PLACEHOLDERS: Final = {
     "PRICE": "0.3",
     "ADDRESS": TRON_ACCOUNT,
     "TRON-ACCOUNT": TRON_ACCOUNT,
+    "COUNT": "5",
     "TIME": "30d",
     "SIZE": "5GB",
     "SCOPE": "watch",
