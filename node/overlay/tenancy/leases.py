@@ -24,7 +24,7 @@ from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import RowCursor, walk
 from node.overlay.tenancy.lease_rows import LEASE, OWN_RENEWAL, PRESENT, LeaseRecord, read_lease, read_own_renewal
 
-SAMPLED: Final = 1024
+SAMPLE_SIZE: Final = 1024
 """Held replicas that are examined in one epoch."""
 CONSULTED: Final = 4
 """The chunks of an owner whose other holders are asked about its lease."""
@@ -34,7 +34,7 @@ def sample_held(custodies: CustodyTable, seed: Digest) -> list[HeldReplica]:
     """Return the replicas that this node holds, or if there are many, those whose roots follow the seed."""
     cursor = RowCursor(custodies.rows, HOLDINGS, ("held",))
     cursor.after = ("held", seed)
-    wanted = min(SAMPLED, custodies.totals.held)
+    wanted = min(SAMPLE_SIZE, custodies.totals.held)
     sample: list[HeldReplica | None] = []
     while len(sample) < wanted and (rows := cursor.take(wanted - len(sample))):
         sample += [read_held(key, row) for key, row in rows]

@@ -81,7 +81,7 @@ def test_surplus_copies_go_first_and_are_not_repaired_until_the_owner_returns() 
 
 
 def test_smaller_offer_without_a_successor_removes_only_lapsed_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leases, "SAMPLED", 2)
+    monkeypatch.setattr(leases, "SAMPLE_SIZE", 2)
     monkeypatch.setattr(reclaim, "CANDIDATES", 1)
     club = Club()
     club.world.command(club.holders[0].index, KeepAtMost(0))
