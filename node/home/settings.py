@@ -225,7 +225,7 @@ class Config:
         "store.owner_limits",
         "",
         "The most bytes that you store for certain owners, where 0 refuses the owner. "
-        "`lucid-node store limit` edits this list.",
+        "`lucid-node store limit OWNER SIZE` edits this list.",
         TextFormat(rf"|{_OWNER_LIMIT}(?: {_OWNER_LIMIT})*", "entries NODE_ID=BYTES, separated by spaces, or empty"),
         separator=" ",
     )

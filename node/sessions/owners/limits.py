@@ -1,6 +1,5 @@
 """A volunteer's limits for single owners, which are kept in the setting `store.owner_limits`."""
 
-from argparse import ArgumentTypeError
 from contextlib import suppress
 
 from consensus.ids import NodeId
@@ -22,10 +21,12 @@ def owner_limits(config: Config) -> dict[NodeId, int]:
 
 
 def parse_limit(text: str) -> int:
-    """Parse a limit into bytes. A number without a unit means gigabytes. Raises ArgumentTypeError."""
+    """Parse a limit into bytes. A number without a unit means gigabytes. Raises InvalidValueError."""
     limit = value_parsers.size(text, "gb")
     if not 0 <= limit <= 10**15:
-        raise ArgumentTypeError(f"{text!r} is not a valid limit: write a size from 0 to 1000 TB, such as 500 MB")
+        raise value_parsers.InvalidValueError(
+            f"{text!r} is not a valid limit: write a size from 0 to 1000 TB, such as 500 MB"
+        )
     return limit
 
 

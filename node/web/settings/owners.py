@@ -1,6 +1,5 @@
 """The page on which a volunteer sees, limits and refuses the owners of replicas."""
 
-from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from typing import Annotated, Final
 
@@ -38,7 +37,7 @@ def _chosen_limit(sent: Mapping[str, str]) -> int | None:
         return None
     try:
         return 0 if sent["do"] == "refuse" else parse_limit(sent["size"])
-    except ArgumentTypeError as error:
+    except value_parsers.InvalidValueError as error:
         refusal = Refusal(translatable("Enter a size such as 500 MB or 5 GB."), ("size",))
         raise FieldError(str(error), refusal) from error
 
@@ -52,7 +51,7 @@ async def change_owner_limit(request: Request, ask: DaemonClientDep, sent: Form)
     """Limit or refuse an owner, or undo that."""
     try:
         owner = value_parsers.key(sent["node"])
-    except ArgumentTypeError as error:
+    except value_parsers.InvalidValueError as error:
         raise UsageError(str(error)) from error
     limit = _chosen_limit(sent)
     add_log_details(request, node=owner, limit="none" if limit is None else str(limit))
