@@ -73,7 +73,7 @@ class CheckedBehaviour(Strategy):
         """Return the behaviour's statement, which must be one that a witness can sign."""
         with _blaming(self.file):
             work = self.inner.state(seen, fellow=fellow)
-        is_valid = work is None or (isinstance(work, Work) and all(map(_is_count, work)) and work.uptime <= PER_MILLE)
+        is_valid = work is None or _is_statement(work)
         self._require(is_valid, "state must return None or Work of whole numbers, with an uptime of 0 to 1000", work)
         self.deviations += work != seen
         return work
@@ -103,6 +103,10 @@ class CheckedBehaviour(Strategy):
         self._require(is_valid, "choose_proposer must return None or one of its own leaders", proposer)
         self.deviations += proposer != drawn[0]
         return proposer
+
+
+def _is_statement(work: object) -> bool:
+    return isinstance(work, Work) and all(map(_is_count, work)) and work.uptime <= PER_MILLE
 
 
 def _is_count(value: object) -> bool:
