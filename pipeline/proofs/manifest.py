@@ -230,6 +230,11 @@ def order(chunks: Sequence[Chunk]) -> tuple[Chunk, ...]:
     return tuple(sorted(chunks, key=lambda chunk: (chunk.stream, chunk.index)))
 
 
+def first_frame_time(opening: Opening, chunks: Sequence[Chunk]) -> Millis:
+    """Return the time of position 0:00: that of the first picture or sound, or of the opening if there is neither."""
+    return min((chunk.first for chunk in chunks if chunk.stream is not Stream.AUDIT), default=opening.started)
+
+
 def public_reason(failure: Exception | str) -> str:
     """Describe a failure for a signed record, which auditors read and nobody can edit: without local paths."""
     return _PATH.sub("[path]", str(failure))[:1000]

@@ -32,7 +32,7 @@ from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
 from node.web.playback.timeline import Span, VideoPeriod, idle_spans, screen_changes
 from node.web.playback.trail import AuditTrail
-from pipeline.proofs.manifest import GapNote
+from pipeline.proofs.manifest import GapNote, first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
@@ -131,7 +131,7 @@ class PlayableRecording:
         """Take the length from the records, except after `record --input`, where they tell how long reading took."""
         recording = self.recording
         played = [chunk for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
-        origin = min(chunk.first for chunk in played)
+        origin = first_frame_time(recording.opening, recording.chunks)
         if Stream.AUDIT in recording.opening.streams:
             lasts = max([*(chunk.last for chunk in played), *(gap.last for gap in self.gaps())]) - origin
             lasts = max(lasts, (recording.ended or origin) - origin)

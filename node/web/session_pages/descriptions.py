@@ -31,6 +31,7 @@ from node.web.accounts import Scope
 from node.web.pages.i18n import Localizer
 from node.web.playback.recordings import session_secret
 from node.web.rendering import localizer_of
+from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError, read_chunk
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
@@ -152,7 +153,7 @@ def _from_records(records: SessionRecords) -> Description:
     opening, manifest = records.opening, records.manifest
     keys = dict.fromkeys(participant.key.hex() for participant in manifest.participants) if manifest else {}
     ended = manifest.ended if manifest else None
-    origin = min((chunk.first for chunk in records.chunks if chunk.stream is not Stream.AUDIT), default=opening.started)
+    origin = first_frame_time(opening, records.chunks)
     return Description(
         opening.started,
         ended,
