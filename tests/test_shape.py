@@ -63,7 +63,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/video/thumbnail_decoder.py",
         "pipeline/video/tile_layer.py",
     ),
-    "numpy": ("pipeline/sources/", "pipeline/video/"),
+    "numpy": ("pipeline/excerpts/tree.py", "pipeline/sources/", "pipeline/video/"),
     "nacl": (
         "consensus/signing.py",
         "consensus/members/admission.py",

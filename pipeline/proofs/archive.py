@@ -1,7 +1,8 @@
 """The container of a proof bundle: a plain ustar archive with exactly one valid encoding.
 
     lucid-bundle      the layout version, as one line: 1; 2 if there are anchors; 3 if there are other optional
-                      files, followed by one line with the name of each optional file
+                      files, followed by one line with the name of each optional file; 4, followed by the same lines,
+                      for an excerpt (pipeline.excerpts.container)
     opening.cbor  heads.cbor  listing.cbor  proofs.cbor  manifest.cbor  manifest.json
     anchors.cbor      optional: evidence from the network's chain, opaque to this package
     deletion.cbor     optional: when and why the chunks were deleted (pipeline.proofs.deletion)
@@ -34,6 +35,7 @@ OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER, TIMESTAMPS)
 VERSION_READ: Final = 200
 """How much of a version file is read. Every known one is shorter."""
 _VERSION_LISTED: Final = "3\n"
+_VERSION_EXCERPT: Final = "4\n"
 _BLOCK: Final = 512
 _END: Final = bytes(2 * _BLOCK)
 
@@ -49,6 +51,17 @@ def optional_files(version: bytes) -> tuple[str, ...] | None:
     lines = version.decode("ascii", "replace").split("\n")
     added = (ANCHORS,) if version == VERSION_ANCHORED else tuple(name for name in OPTIONAL_FILES if name in lines)
     return added if layout(added) == version else None
+
+
+def excerpt_layout(added: Sequence[str]) -> bytes:
+    """Return the content of an excerpt's version file."""
+    return (_VERSION_EXCERPT + "".join([f"{name}\n" for name in added])).encode()
+
+
+def excerpt_files(version: bytes) -> tuple[str, ...] | None:
+    """Return the optional files that an excerpt's version file declares, or None if it is not an excerpt's."""
+    added = tuple(name for name in (ANCHORS, HANDOVER, TIMESTAMPS) if name.encode() in version)
+    return added if HANDOVER in added and excerpt_layout(added) == version else None
 
 
 def chunk_name(chunk: Chunk) -> str:

@@ -31,6 +31,7 @@ from pipeline.proofs.archive import (
     VERSION_READ,
     chunk_name,
     entries,
+    excerpt_files,
     optional_files,
 )
 from pipeline.proofs.deletion import Deletion, verify_deletion
@@ -66,6 +67,7 @@ HEAD_FAULTS_MAX: Final = 1_000
 
 # A verdict's JSON has statements and reasons only as text, so code selects one by comparing it with its constant.
 CHUNK_MISSING: Final = "missing"
+ONLY_EXCERPT: Final = "this is an excerpt, not a whole recording"
 NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
 NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
 NO_PERSON: Final = "who used a guest's key, and whether that person read the notice or looked at the screen"
@@ -246,6 +248,8 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     findings = _Findings()
     files = _read_files(findings, archive)
     version = bytes(files.get(VERSION_NAME, b"")[:VERSION_READ])
+    if excerpt_files(version) is not None:
+        return Verdict((Fault("bundle", ONLY_EXCERPT), *findings.faults))
     added = optional_files(version)
     if added is None:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
