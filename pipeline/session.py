@@ -32,6 +32,7 @@ from pipeline.proofs.manifest import (
     Opening,
     Participant,
     Signed,
+    Tail,
     identity,
     order,
     public_reason,
@@ -44,6 +45,8 @@ from pipeline.stores import ChunkKeeper, Ledger, NoSpaceError
 from pipeline.stream import Piece, Stream
 
 HEAD_SECONDS: Final = 30.0
+HEAD_TAILS: Final = 8
+"""The tails that fit into one head. If more are waiting, further heads follow at once."""
 CHANNEL_PIECES: Final = 16
 WORKERS: Final = 2
 LAST_CHUNKS: Final = 256
@@ -96,10 +99,9 @@ class _Heads:
     number: int = 0
     leaves: list[Digest] = field(default_factory=list)
 
-    def next(self, at: Millis, writers: Sequence[Writer]) -> tuple[Signed, Digest]:
+    def next(self, at: Millis, tails: tuple[Tail, ...]) -> tuple[Signed, Digest]:
         """Return the next signed head and its digest. Its time never precedes the previous head's."""
         self.at = max(self.at, at)
-        tails = tuple(writer.tail for writer in writers if writer.tail is not None)
         network = self.opening.network
         head = Head(self.opening.session, self.number, self.at, self.previous, tuple(self.leaves), tails)
         return sign(head, self.key, network), identity(head, network)
@@ -121,6 +123,7 @@ async def record(
     noted: Callable[[GapNote], None] = lambda _gap: None,
     stored: Callable[[Chunk], None] = lambda _chunk: None,
     exact: bool = False,
+    cut_points: bool = False,
     notes: Sequence[Incident] = (),
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
@@ -129,8 +132,8 @@ async def record(
     """Record until the sources end or `stop` is set, then store and return the session's manifest.
 
     A source may also be the descriptor of a regular file. When one source ends or fails, `stop` is set for the others.
-    `exact` means that the video stream is unstructured data. The caller may append to `notes` and `participants` until
-    the end.
+    `exact` means that the video stream is unstructured data. `cut_points` pads the streams for excerpts, and requires
+    the fragments of a desktop's sources. The caller may append to `notes` and `participants` until the end.
 
     Raises SessionNotClosedError, NoSpaceError or OSError if the manifest cannot be stored. The session then stays open
     for recovery.
@@ -161,7 +164,9 @@ async def record(
         context = WriterContext(
             keys, terms.bounds, storage.journals, storage.sink, storage.ledger, bench, nursery, failed, kept, noted
         )
-        writers = [Writer(context, stream, exact=exact and stream is Stream.VIDEO) for stream in sources]
+        writers = [
+            Writer(context, stream, exact=exact and stream is Stream.VIDEO, cut_points=cut_points) for stream in sources
+        ]
         beat = trio.CancelScope()
         nursery.start_soon(_write_heads, beat, heads, writers, storage.ledger, now, failed)
         async with trio.open_nursery() as lines:
@@ -235,10 +240,16 @@ async def _write_heads(
 
 
 async def _write_head(heads: _Heads, writers: Sequence[Writer], ledger: Ledger, now: Callable[[], Millis]) -> None:
-    leaves = len(heads.leaves)
-    signed, digest = heads.next(now(), writers)
-    await ledger.headed(signed)
-    heads.advance(digest, leaves)
+    closing = [tail for writer in writers for tail in writer.closing_tails]
+    waiting = tuple(dict.fromkeys([*closing, *(writer.tail for writer in writers if writer.tail is not None)]))
+    for start in range(0, max(1, len(waiting)), HEAD_TAILS):
+        tails = waiting[start : start + HEAD_TAILS]
+        leaves = len(heads.leaves)
+        signed, digest = heads.next(now(), tails)
+        await ledger.headed(signed)
+        heads.advance(digest, leaves)
+    for writer in writers:
+        del writer.closing_tails[: sum(tail.stream is writer.stream for tail in closing)]
 
 
 async def _close(
@@ -258,8 +269,8 @@ async def _close(
     opening = terms.opening
     for writer in writers:
         writer.tail = None
-    if heads.leaves:
-        await _write_head(heads, (), ledger, now)
+    if heads.leaves or any(writer.closing_tails for writer in writers):
+        await _write_head(heads, writers, ledger, now)
     chunks = order([chunk for writer in writers for chunk in writer.chunks])
     manifest = Manifest(
         session=opening.session,

@@ -246,13 +246,15 @@ def seal(
     last: bool,
     gaps: int,
     draw: bool = False,
+    is_padded: bool = False,
 ) -> tuple[int, Digest]:
     """Seal a chunk into `out`, and return the size and BLAKE3 of the sealed file.
 
     `out` must hold the plaintext length plus OVERHEAD. The result is deterministic unless `draw` is set, which uses a
     random nonce and saves a pass over the payload. The GIL is held only for microseconds at a time.
+    A chunk that `is_padded` is always compressed, because samples of it can miss the filler.
     """
-    packed = pack(plain, always=position[0] is Stream.AUDIT)
+    packed = pack(plain, always=is_padded or position[0] is Stream.AUDIT)
     payload = plain if packed is None else in_memory(memoryview(packed))
     flags = (Flags.LAST if last else Flags.NONE) | (Flags.RAW if packed is None else Flags.NONE)
     header = Header(keys.network, keys.session, *position, flags, gaps, plain.size)

@@ -25,6 +25,7 @@ from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Tail
 from pipeline.sealing.chunk import Bounds, Cutter, Plaintext, in_memory
+from pipeline.sealing.cut_points import Padder
 from pipeline.sealing.journal import Journal
 from pipeline.sealing.seal import ChunkKey, SessionKeys, seal
 from pipeline.sealing.sealed_file import OVERHEAD, Header, parse
@@ -75,10 +76,11 @@ def seal_chunk(
     last: bool,
     gaps: int,
     draw: bool = False,
+    is_padded: bool = False,
 ) -> tuple[Chunk, memoryview]:
-    """Seal a chunk into `out`. Return its listing entry, with timestamps 0, and its bytes. For `draw`, see `seal`."""
+    """Seal a chunk into `out`. Return its listing entry, with timestamps 0, and its bytes. See also `seal`."""
     source = in_memory(plain) if isinstance(plain, memoryview) else plain
-    size, file = seal(out, keys, position, source, last=last, gaps=gaps, draw=draw)
+    size, file = seal(out, keys, position, source, last=last, gaps=gaps, draw=draw, is_padded=is_padded)
     sealed = out[:size]
     return listing_entry(file, keys.chunk(*position), parse(sealed)[0], sealed), sealed
 
@@ -159,7 +161,7 @@ class WriterContext:
 class Writer:
     """The writer of one stream. Call `run` or `run_file` once, then `finish`."""
 
-    def __init__(self, context: WriterContext, stream: Stream, *, exact: bool) -> None:
+    def __init__(self, context: WriterContext, stream: Stream, *, exact: bool, cut_points: bool = False) -> None:
         self.context = context
         self.stream = stream
         self.exact = exact
@@ -171,13 +173,16 @@ class Writer:
         self.unstored = 0
         """The number of plaintext bytes that were accepted but could not be stored."""
         self.tail: Tail | None = None
+        self.closing_tails: list[Tail] = []
+        """The hashes of the whole plaintext of stored chunks. The session removes those that it has signed."""
+        self._padder = Padder(stream) if cut_points else None
         self._open = _OpenChunk()
         self._journal: Journal | None = None
         self._journalling = True
         """False after a journal write has failed, which shuts the session down."""
         self._whole = True
         """Whether the previous chunk is completely journalled."""
-        self._hasher = self._new_hasher()
+        self._start_hash()
         self._flushed = self._synced = trio.current_time()
         self._before = trio.Event()
         self._before.set()
@@ -232,8 +237,19 @@ class Writer:
         await self._submit(last=True, plain=self._rest)
         await self._before.wait()
 
+    async def _padded(self, fragment: Fragment) -> bytes:
+        """Return a fragment with its padding, which is valid only in one chunk. Start a new chunk if necessary."""
+        while self._padder is not None:
+            offset = self._open.size
+            if padded := self._padder.pad(fragment, offset, self._commitment, self.context.bounds.high - offset):
+                return padded
+            if not offset:  # it fits into no chunk
+                break
+            await self._submit(last=False)
+        return fragment.data
+
     async def _add_fragment(self, fragment: Fragment) -> None:
-        data = memoryview(fragment.data)
+        data = memoryview(await self._padded(fragment))
         while data:
             if self.exact and self.cutter.size == self.cutter.target:
                 await self._submit(last=False)
@@ -313,8 +329,9 @@ class Writer:
             opened.unsynced = False
             self.tail = Tail(self.stream, self.index, opened.journalled, Digest(self._hasher.digest()))
 
-    def _new_hasher(self) -> blake3:
-        return blake3(key=self.context.keys.chunk(self.stream, self.index).commitment)
+    def _start_hash(self) -> None:
+        self._commitment = self.context.keys.chunk(self.stream, self.index).commitment
+        self._hasher = blake3(key=self._commitment)
 
     async def _submit(self, *, last: bool, plain: Plaintext | None = None) -> None:
         """Pass the open chunk to the next free worker and start a new one. Give `plain` if it is not in memory."""
@@ -330,12 +347,13 @@ class Writer:
             plain = in_memory(memoryview(b"") if opened.plain is None else opened.plain[: opened.size])
         position = (self.stream, self.index)
         draw = book is None
-        seal = _SealJob(self.context.keys, position, plain, last, len(self.gaps), draw, self.context.sink)
+        is_padded = self._padder is not None
+        seal = _SealJob(self.context.keys, position, plain, last, len(self.gaps), draw, is_padded, self.context.sink)
         self.cutter.cut()
         self._open = _OpenChunk()
         self._journal = None
         self._before = done
-        self._hasher = self._new_hasher()
+        self._start_hash()
         self.context.nursery.start_soon(self._store, seal, opened, book, before, done)
 
     async def _store(
@@ -343,7 +361,7 @@ class Writer:
     ) -> None:
         try:
             try:
-                chunk = await self._run_seal_job(seal, before)
+                chunk, closing_tail = await self._run_seal_job(seal, before)
             finally:
                 if opened.plain is not None:
                     self.context.bench.release_buffer(opened.plain)
@@ -356,6 +374,8 @@ class Writer:
             chunk = replace(chunk, first=opened.first, last=opened.last)
             await self.context.ledger.sealed(chunk, opened.gaps)
             self.chunks.append(chunk)
+            if chunk.plain:
+                self.closing_tails.append(closing_tail)
             self.context.stored(chunk)
             if book is not None:
                 self._discard(book)
@@ -374,7 +394,7 @@ class Writer:
         except OSError as error:  # the chunk is stored, so recovery ignores this journal
             self.context.failed(error)
 
-    async def _run_seal_job(self, seal: "_SealJob", before: trio.Event) -> Chunk:
+    async def _run_seal_job(self, seal: "_SealJob", before: trio.Event) -> tuple[Chunk, Tail]:
         try:
             return await self.context.bench.work(seal)
         except NoSpaceError as error:
@@ -396,15 +416,41 @@ class _SealJob:
     gaps: int
     draw: bool
     """Whether to use a random nonce. Set if the chunk has no journal and can therefore never be sealed again."""
+    is_padded: bool
     sink: ChunkSink
     reserve: bool = False
 
-    def __call__(self, out: memoryview) -> Chunk:
+    def __call__(self, out: memoryview) -> tuple[Chunk, Tail]:
+        hasher = blake3(key=self.keys.chunk(*self.position).commitment)
+        plain = _hashing(self.plain, hasher)
         chunk, sealed = seal_chunk(
-            out, self.keys, self.position, self.plain, last=self.last, gaps=self.gaps, draw=self.draw
+            out,
+            self.keys,
+            self.position,
+            plain,
+            last=self.last,
+            gaps=self.gaps,
+            draw=self.draw,
+            is_padded=self.is_padded,
         )
         self.sink.put(chunk.file, sealed, reserve=self.reserve)
-        return chunk
+        return chunk, Tail(*self.position, plain.size, Digest(hasher.digest()))
+
+
+def _hashing(plain: Plaintext, hasher: blake3) -> Plaintext:
+    """Wrap a plaintext so that `hasher` holds the last pass over it, which is the one that `seal` encrypts.
+
+    A separate pass could read other bytes from a file that is being changed, and the chunk would count as damaged.
+    """
+
+    def read(at: int, size: int) -> memoryview:
+        if not at:
+            hasher.reset()
+        data = plain.read(at, size)
+        hasher.update(data)
+        return data
+
+    return Plaintext(plain.size, read)
 
 
 def _in_file(fd: int, start: int, size: int) -> Plaintext:

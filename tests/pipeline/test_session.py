@@ -149,7 +149,7 @@ async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
     video, audit = steady(DATA[:20_000], 40, 0.4), steady(b"line\n" * 100, 5, 2)
     await recording(of, disk.storage, {Stream.VIDEO: script(*video), Stream.AUDIT: script(*audit)})
     assert [head.at - STARTED for head in heads] == [30_000, 60_000, 90_000, 120_000, 150_000, 180_000, 200_000]
-    assert [len(head.tails) for head in heads] == [2] * 6 + [0]
+    assert all({tail.stream for tail in head.tails} == {Stream.VIDEO, Stream.AUDIT} for head in heads)
     leaves = [leaf for head in heads for leaf in head.leaves]
     assert sorted(leaves) == sorted(chunk.leaf() for chunk in disk.ledger.chunks)
     assert len(leaves) > 4

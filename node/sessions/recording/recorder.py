@@ -110,6 +110,8 @@ class RecordingInput:
     can_pause: bool = False
     policy: Policy | None = None
     """The maximum permissions of guests."""
+    has_cut_points: bool = False
+    """Whether the streams are padded for excerpts. A file is stored byte for byte."""
 
 
 @dataclass(slots=True)
@@ -267,6 +269,7 @@ class Recorder:
                 noted=self._gap,
                 stored=self._sealed,
                 exact=subject.exact,
+                cut_points=subject.has_cut_points,
                 notes=self.notes,
                 participants=self.participants,
                 begun=begun,
@@ -388,7 +391,7 @@ class Recorder:
         if options.sound != "off":
             sources[Stream.SOUND] = await self._sound(options.sound, live=options.live)
             codec += f"; AAC of the {options.sound}"
-        return RecordingInput(codec, sources, can_pause=True, policy=options.policy)
+        return RecordingInput(codec, sources, can_pause=True, policy=options.policy, has_cut_points=True)
 
     async def _resolve(self, display: str, view: CaptureView, options: DesktopOptions) -> CaptureView:
         """Check that a display can be captured, through the portal if there is no other way."""
