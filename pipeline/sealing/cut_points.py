@@ -11,7 +11,7 @@ of it is filler, which compression removes. Source: docs/internals/formats.md.
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -80,6 +80,15 @@ def find_marks(stream: Stream, commitment: bytes, plain: bytes) -> Iterator[CutM
 def header_at(data: bytes, start: int) -> bytes:
     """Return the segment header that is in force at a START mark of the video or the sound."""
     return data[start + _BOX_HEADER + MARK_BYTES : start + int.from_bytes(data[start : start + 4], "big")]
+
+
+def unpadded_trail(parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield an audit trail, which may be split anywhere, without the padding around its lines."""
+    rest = b""
+    for part in parts:
+        *lines, rest = (rest + part).split(b"\n")
+        yield b"".join(line.strip(b" \t") + b"\n" for line in lines)
+    yield rest.strip(b" \t")
 
 
 def _subtree_bytes(boundary: int) -> int:

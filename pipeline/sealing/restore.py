@@ -1,5 +1,6 @@
 """Decrypts sealed chunks to the recorded stream. Each chunk is verified before any of its bytes are returned."""
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
@@ -92,6 +93,9 @@ def stream_bytes(
     recorded and may end with any chunk.
     """
     keys = SessionKeys(opening.network, opening.session, secret)
+    tails_of = defaultdict[tuple[Stream, int], set[Tail]](set)
+    for tail in tails:
+        tails_of[tail.stream, tail.index].add(tail)
     index = 0
     ended = False
     for chunk in chunks:
@@ -99,9 +103,7 @@ def stream_bytes(
             if ended or chunk.index != index:
                 raise DamagedChunkError(f"{stream.name.lower()}/{index}", f"{chunk.name} is listed in its place")
             plain = read_chunk(opening, chunk, read, keys, repair)
-            if not all(
-                holds(tail, plain, keys) for tail in tails if (tail.stream, tail.index) == (stream, chunk.index)
-            ):
+            if not all(holds(tail, plain, keys) for tail in tails_of[stream, index]):
                 raise DamagedChunkError(
                     chunk.name, "its content does not match a head that was signed during the recording"
                 )

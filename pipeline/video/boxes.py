@@ -18,6 +18,8 @@ BRAND: Final = b"lucd"
 """The compatible brand that marks a segment whose times are relative to the start of the session."""
 STILL_MS: Final = 500
 """The maximum interval between frames while the capture is working."""
+ACTIVE_KEY_MS: Final = 30_000
+"""The time after which a screen that is in use is due for a keyframe, so that an excerpt can start there."""
 
 MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 """The identity transformation matrix."""

@@ -9,13 +9,15 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.sharing.connections.guests import Guest
 from pipeline.stream import Fragment
-from pipeline.video.boxes import split_fragment
+from pipeline.video.boxes import ACTIVE_KEY_MS, split_fragment
 
 FPS_MIN: Final = 2
+ACTIVE_FPS: Final = 5
+"""The mean frame rate from which a screen is in use even without a guest's input. A blinking cursor causes less."""
 KEY_FRAMES: Final = 600
 KEY_REST_S: Final = 2.0
-"""On a screen that is never still, a keyframe is due after KEY_FRAMES. It would delay the echo of a key by a third of a
-second, so it waits until guests have sent no input for KEY_REST_S.
+"""On a screen that is never still, a keyframe is due after KEY_FRAMES, or ACTIVE_KEY_MS of use. It would delay the
+echo of a key by a third of a second, so it waits until guests have sent no input for KEY_REST_S.
 """
 
 
@@ -50,6 +52,7 @@ class Broadcast:
         """The number of the newest frame."""
         self._slowed_at = 0.0
         self._since_key = 0
+        self._key_at = inf
         self._input_at = -KEY_REST_S
 
     def join(self, guest: Guest) -> None:
@@ -69,11 +72,19 @@ class Broadcast:
             if epoch:
                 guest.new_segment()
             guest.offer(self._epoch, self.number, frame, is_key=is_key)
-        self._since_key = 1 if is_key else self._since_key + 1
-        if self._since_key >= KEY_FRAMES and trio.current_time() - self._input_at >= KEY_REST_S:
-            self._since_key = 0
+        now = trio.current_time()
+        self._since_key += 1
+        if is_key:
+            self._since_key, self._key_at = 1, now
+        elif now - self._input_at >= KEY_REST_S and self._is_keyframe_due(now):
+            self._since_key, self._key_at = 0, now
             self._pacing.keyframe()
         return bool(epoch)
+
+    def _is_keyframe_due(self, now: float) -> bool:
+        elapsed_s = now - self._key_at
+        is_in_use = self._input_at > self._key_at or self._since_key >= ACTIVE_FPS * elapsed_s
+        return self._since_key >= KEY_FRAMES or (is_in_use and 1000 * elapsed_s >= ACTIVE_KEY_MS)
 
     async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner's remote viewer until cancelled. `send` must block while its link is busy."""

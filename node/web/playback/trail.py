@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 from node.web.pages.i18n import Localizer
 from node.web.playback.sentences import INPUT, UNREADABLE, Event, Sentences, printable
 from node.web.playback.timeline import GuestPresence, Mark, VideoPeriod
+from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.sealing.restore import DamagedChunkError
 
 PAGE_EVENTS: Final = 100
@@ -150,7 +151,7 @@ class AuditTrail:
         self._searchable = dict[str, _PackedLines]()
         self._describing = Lock()
         try:
-            for line in _lines(chunks):
+            for line in _lines(unpadded_trail(chunks)):
                 self._read(line)
         except DamagedChunkError as error:
             self.damage = str(error)

@@ -43,7 +43,7 @@ TRAIL_BYTES: Final = 8 << 20
 NAMED: Final = 2
 """The number of guests or applications in a title."""
 _NAME_CHARACTERS: Final = 40
-_EVENT: Final = re.compile(rb'^\{.*"k": ?"(?:name|focus)".*$', re.MULTILINE)
+_EVENT: Final = re.compile(rb'^[ \t]*\{.*"k": ?"(?:name|focus)".*$', re.MULTILINE)
 
 
 class DescribedGuest(NamedTuple):

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
+import numpy as np
+
 from pipeline.sources.encoding import sharpener, softening
 from pipeline.sources.encoding.encoders import Encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder
@@ -12,11 +14,13 @@ from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.sources.messages import RATE_MIN, Flag, MessageKind, ScreenMessage
 from pipeline.sources.x11.viewport import Area
-from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
+from pipeline.video.boxes import ACTIVE_KEY_MS, STILL_MS, segment_header, split_access_unit
 from pipeline.video.tiles import TileUpdate, pack_update
 
 KEY_PICTURES: Final = 180
 """The number of frames between keyframes. This limits how much a player must decode to seek."""
+ACTIVE_CELLS: Final = 16
+"""A screen is in use if more cells than this have changed since the keyframe. A cursor and a clock change fewer."""
 LIVE_KEY_PICTURES: Final = 1_800
 LIVE_KEY_REST_MS: Final = 2_000
 """A keyframe occupies a slow link for a third of a second. For guests it therefore waits until the screen has been
@@ -42,9 +46,10 @@ class SegmentEncoder:
         """The tile updates of the frames that are still in the encoder, with their times."""
         self._serial = 0
         self._is_live = is_live
-        self._begun = self._changed_at = self._encoded_at = begun
+        self._begun = self._changed_at = self._encoded_at = self._key_at = begun
         self._interval_ms = 1000 // fps
         self._since_key = 0
+        self._changed_since_key = np.zeros_like(self.buffer.soft, np.bool_)
         self._parameters: list[bytes] = []
 
     def close(self) -> None:
@@ -78,9 +83,10 @@ class SegmentEncoder:
         if self.buffer.soft.any() and (sharpened := self.buffer.sharpen(spare, changed & (Flag.LAST not in flags))):
             rects, spare = [*rects, *sharpened], 0
         self._sharpener.budget = self._budget._replace(size=int(min(self._budget.size, max(spare, TILES_BYTES_MIN))))
+        self._changed_since_key |= changed
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))
         if key:
-            self._sharpener.restart(at)
+            self._note_keyframe(at)
         if update := self._sharpener.update(changed, at):
             self._updates.append((at, update))
         elif only_with_tiles and not rects:
@@ -90,11 +96,18 @@ class SegmentEncoder:
         for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)
             if is_key and not (key and self._begun + ms == at):  # the encoder has its own interval, or a delay
-                self._sharpener.restart(at)
+                self._note_keyframe(at)
         return True
+
+    def _note_keyframe(self, at: int) -> None:
+        self._sharpener.restart(at)
+        self._key_at = at
+        self._changed_since_key[:] = False
 
     def _is_keyframe_due(self, at: int) -> bool:
         is_quiet = not self._is_live or at - self._changed_at >= LIVE_KEY_REST_MS
+        if is_quiet and at - self._key_at >= ACTIVE_KEY_MS and self._changed_since_key.sum() > ACTIVE_CELLS:
+            return True
         return self._since_key >= (KEY_PICTURES if is_quiet else LIVE_KEY_PICTURES)
 
     def _send_frame(self, at: int, stream: bytes, flags: Flag, send: SendMessage) -> bool:
