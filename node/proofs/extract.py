@@ -19,6 +19,7 @@ from node.proofs.recordings import open_recording
 from node.proofs.verify import VerifyRequest, verify_visit_file
 from node.sessions.export.playback import Recording
 from pipeline.proofs.manifest import Chunk
+from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
@@ -147,7 +148,8 @@ def _extract_recording(recording: Recording, request: ExtractRequest, progress: 
             total = sum(chunk.size for chunk in chunks) * (2 if is_indexed else 1)
             recording = _counting(recording, lambda done: progress("extracted", done, total))
         video = recording.movie(streams, request.span, sharp) if is_indexed else None
-        written = _write(recording.plain(request.stream) if video is None else video.parts, out)
+        parts = recording.plain(request.stream) if video is None else video.parts
+        written = _write(unpadded_trail(parts) if request.stream is Stream.AUDIT and not request.raw else parts, out)
     gaps = [] if video is None or request.span is None else recording.reasons_if_empty(request.stream, video)
     return ExtractResult(
         recording.opening.session,

@@ -54,6 +54,8 @@ class VerifyRequest:
     seen: bool = False
     """Compare the guests' view receipts with the recording, which needs the session's keys."""
     passphrase_file: str | None = None
+    with_keys: bool = False
+    """Decrypt every chunk and compare it with the hashes in the heads, against which excerpts are proved."""
 
     @property
     def name(self) -> str:
@@ -63,7 +65,7 @@ class VerifyRequest:
     @property
     def needs_session(self) -> bool:
         """Whether it asks for a check that only a session or a bundle can pass."""
-        return bool(self.seen or self.network or self.checkpoint or {*self.require} - {"signer"})
+        return bool(self.seen or self.with_keys or self.network or self.checkpoint or {*self.require} - {"signer"})
 
     def trusts(self, signer: object) -> bool:
         """Return whether a signer's key, in hex, is the expected one."""
@@ -93,6 +95,8 @@ class VerifyResult:
     """None for a local session."""
     views: "Mapping[NodeId, ViewCount] | None"
     """The frames that each guest signed for, if `seen` was requested and the session is valid."""
+    with_keys: bool = False
+    """Whether every chunk was decrypted and matches the hashes in the heads."""
 
     @property
     def valid(self) -> bool:
@@ -206,8 +210,10 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
         checks = replace(checks, required=required)
         if not checks.is_met:
             break
-    views = _count_views(request, home) if request.seen and checks.verdict.valid else None
-    return VerifyResult(checks, packaging, views)
+    result = VerifyResult(checks, packaging, None)
+    if result.valid and (request.with_keys or request.seen):
+        return _check_with_keys(result, request, home, progress)
+    return result
 
 
 def check_session_name(name: str, home: Home) -> None:
@@ -221,12 +227,25 @@ def check_session_name(name: str, home: Home) -> None:
     check_bundle_exists(name, home)
 
 
-def _count_views(request: VerifyRequest, home: Home) -> "Mapping[NodeId, ViewCount]":
+def _check_with_keys(result: VerifyResult, request: VerifyRequest, home: Home, progress: StageProgress) -> VerifyResult:
+    """Add the checks of the decrypted streams to a valid result."""
     from node.proofs.recordings import open_recording  # loads the key handling and the video code
     from node.sharing.view_receipts import count_guest_views
+    from pipeline.sealing.restore import DamagedChunkError
 
     with contextlib.ExitStack() as stack:
-        return count_guest_views(open_recording(request.name, home, request.passphrase_file, stack))
+        recording = open_recording(request.name, home, request.passphrase_file, stack)
+        done, total = 0, sum(chunk.plain for chunk in recording.chunks)
+        try:
+            for stream in recording.opening.streams if request.with_keys else ():
+                for plain in recording.plain(stream):  # compares each chunk with its tails
+                    done += len(plain)
+                    progress("decrypted", done, total)
+            views = count_guest_views(recording) if request.seen else None
+        except DamagedChunkError as error:
+            verdict = replace(result.checks.verdict, faults=(Fault("chunk", error.reason, error.chunk),))
+            return replace(result, checks=replace(result.checks, verdict=verdict))
+    return replace(result, views=views, with_keys=request.with_keys)
 
 
 def verify_visit_file(request: VerifyRequest, *, progress: StageProgress = no_progress) -> VisitVerification:

@@ -54,6 +54,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         trusted_voters=args.trusted_voters,
         timestamp_roots=tuple(args.timestamp_root or ()),
         seen=args.seen,
+        with_keys=args.with_keys,
         passphrase_file=args.passphrase_file,
     )
     needs_session = request.needs_session or args.from_network
@@ -112,6 +113,8 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
         console.say(f"The anchors are NOT VERIFIED: {checks.anchored.why}.")
     elif result.valid and not checks.is_met:
         console.say(_unmet(checks))
+    if result.with_keys:
+        console.say("Every chunk was decrypted and matches the signed hashes, so no excerpt can show anything else.")
     if result.views is not None:
         _print_views(result.views, checks.verdict.link_guests, console)
 
@@ -124,6 +127,8 @@ def _to_json(result: VerifyResult) -> dict[str, object]:
         "packaging": [] if result.packaging is None else result.packaging.layers,
         "ok": result.ok,
     }
+    if result.with_keys:
+        fields["with_keys"] = True
     if result.views is not None:
         fields["seen"] = {
             node.hex(): {**count._asdict(), "by_link": node in verdict.link_guests}
@@ -366,6 +371,11 @@ def define_verify(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
+    )
+    parser.add_argument(
+        "--with-keys",
+        action="store_true",
+        help="also decrypt every chunk, and compare it with the signed hashes against which excerpts are proved",
     )
     parser.add_argument(
         "--seen",
