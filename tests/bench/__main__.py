@@ -167,6 +167,13 @@ def main() -> int:
         "--mbit", type=_count, metavar="N", help="session, link: the link's rate in Mbit/s (default: 4)"
     )
     parser.add_argument(
+        "--bursts",
+        type=_count,
+        default=1,
+        metavar="N",
+        help="session: type 20 keys N times, with pauses; 5 includes a periodic keyframe (default: 1)",
+    )
+    parser.add_argument(
         "--layouts",
         nargs="+",
         type=_count,
@@ -217,6 +224,7 @@ def main() -> int:
                     "rtts": options.rtt,
                     "sizes": options.size,
                     "mbit": options.mbit,
+                    "bursts": options.bursts,
                     "jitters": options.jitter,
                     "over_tor": options.tor,
                     "as_json": options.json,

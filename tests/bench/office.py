@@ -10,7 +10,10 @@ from typing import Final
 import av
 import numpy as np
 
+from consensus.ids import Millis
+from pipeline import stream as streams
 from pipeline.sealing.chunk import Bounds, Cutter, compress
+from pipeline.sealing.cut_points import Padder
 from pipeline.sealing.sealed_file import OVERHEAD
 from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Encoder
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
@@ -22,6 +25,7 @@ from tests.bench.office_work import ACTIVITIES, HEIGHT, WIDTH, Office
 from tests.pipeline.screencast import Screencast
 
 TARGET: Final = 1.5
+IDLE_MINUTES: Final = 15
 SEED: Final = 35
 MODES: Final = {"record": (ENCODERS[0], 15, False), "share --link": (BASELINE, 25, True)}
 """The encoder, the default frame rate, and whether guests watch."""
@@ -69,18 +73,21 @@ class ReleasedRecorder:
         self.fragments.append((at, header + boxes.frame(len(self.fragments) + 1, at, data, key=is_key)))
 
 
-def stored_bytes(fragments: Iterable[Fragment]) -> int:
+def stored_bytes(fragments: Iterable[Fragment], *, is_padded: bool) -> int:
     """Return the size of the sealed chunks that hold these fragments."""
     cutter = Cutter(Bounds(), bytes(32), Stream.VIDEO)
+    padder = Padder(Stream.VIDEO)
     chunks, begun = [bytearray()], 0
     for at, data in fragments:
         if chunks[-1] and (cutter.size >= cutter.target or at - begun >= cutter.bounds.age_ms):
             cutter.cut()
             chunks.append(bytearray())
         begun = begun if chunks[-1] else at
-        chunks[-1] += data
-        cutter.take(len(data))
-    return sum(OVERHEAD + len(compress(memoryview(chunk), always=False) or chunk) for chunk in chunks)
+        fragment = streams.Fragment(data, Millis(at), Millis(at))
+        stored = padder.pad(fragment, cutter.size, bytes(32), cutter.bounds.high) if is_padded else data
+        chunks[-1] += stored
+        cutter.take(len(stored))
+    return sum(OVERHEAD + len(compress(memoryview(chunk), always=is_padded) or chunk) for chunk in chunks)
 
 
 def _measure(mode: str, rounds: int) -> None:
@@ -97,7 +104,10 @@ def _measure(mode: str, rounds: int) -> None:
     rows = [[f"{mode}, {fps} fps", "seconds", "7bd35fb, kB", "today, kB", "ratio"]]
     for name, seconds in (*ACTIVITIES.items(), ("all", sum(ACTIVITIES.values()))):
         old, new = (
-            stored_bytes(fragment for fragment in recorder.fragments if name in {"all", activity_at[fragment[0]]})
+            stored_bytes(
+                (fragment for fragment in recorder.fragments if name in {"all", activity_at[fragment[0]]}),
+                is_padded=recorder is today,
+            )
             for recorder in (released, today)
         )
         rows.append([name, str(rounds * seconds), f"{old / 1000:,.0f}", f"{new / 1000:,.0f}", f"{new / old:.2f}"])
@@ -107,6 +117,10 @@ def _measure(mode: str, rounds: int) -> None:
     print(
         f"  per hour: {old / hours / 1e6:.0f} MB then, {new / hours / 1e6:.0f} MB today; target of {TARGET} {verdict}"
     )
+    idle = Screencast(WIDTH, HEIGHT, encoder, fps=1000 // boxes.STILL_MS, is_live=is_live)
+    idle.show(today.screen, IDLE_MINUTES * 60_000)
+    idle_bytes = stored_bytes(idle.fragments, is_padded=True) * 60 / IDLE_MINUTES
+    print(f"  idle, showing the last picture: {idle_bytes / 1e6:.2f} MB per hour")
 
 
 def main(_folder: Path, _rounds: int, *, hour: bool = False) -> None:

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from itertools import pairwise
+from itertools import dropwhile, pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,6 +39,8 @@ LOADS: Final = ("rest", "scrolling", "video")
 KEYS: Final = "abcdefghijklmnopqrst"
 APART_S: Final = (0.2, 0.4)
 """The range of intervals between keystrokes."""
+PAUSE_S: Final = (2.0, 3.0)
+"""The range of pauses between bursts of KEYS. A keyframe that is due starts just before the guest types on."""
 OWN_S, SETTLE_S, LAST_S, FIRST_S = 2.0, 1.0, 4.0, 30.0
 IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
 """The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
@@ -58,6 +60,7 @@ class Row:
     key_ms: int
     key_worst_ms: int
     keys_seen: int
+    """Per burst, rounded down."""
     pictures_s: float
     kb_s: float
     """Sent to the guest. For the idle workload it is measured without typing."""
@@ -138,7 +141,8 @@ async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
         await guest.press(letter)
         await trio.sleep(chance.uniform(*APART_S))
     await _until(guest, len(KEYS), LAST_S)
-    shown = [(one.at, one.letter) for one in guest.seen[began:]]
+    readings = dropwhile(lambda one: one.letter == len(KEYS), guest.seen[began:])  # the end of an earlier burst
+    shown = [(one.at, one.letter) for one in readings]
     first = [
         min((at for at, letter in shown if at > when and letter >= n), default=0) - when
         for n, when in enumerate(pressed, 1)
@@ -147,7 +151,7 @@ async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
 
 
 async def _visit(
-    remote: Remote, host: Host, size: Size, kind: str, over: Lines, own: dict[str, float]
+    remote: Remote, host: Host, size: Size, kind: str, over: Lines, own: dict[str, float], bursts: int
 ) -> AsyncIterator[Row]:
     """Connect one guest, and yield a row for each workload."""
     pids, chance = [*host.processes, _server(host.display)], random.Random(kind)
@@ -156,7 +160,10 @@ async def _visit(
         frames, down, cpu, at = len(guest.seen), way.down, _cpu(pids), time.monotonic()
         if name == "rest":
             await trio.sleep(IDLE_S)
-        took = [] if name == "rest" else await type_keys(guest, chance)
+        took = list[float]()
+        for burst in range(0 if name == "rest" else bursts):
+            await trio.sleep(chance.uniform(*PAUSE_S) if burst else 0)
+            took += await type_keys(guest, chance)
         lasted = time.monotonic() - at
         cost = (_cpu(pids) - cpu) / lasted * 100 - own_cpu
         pictures = sum(one.picture != before.picture for before, one in pairwise(guest.seen[frames - 1 :]))
@@ -168,7 +175,7 @@ async def _visit(
             first_picture_s=round(guest.seen[0].at - way.opened, 2),
             key_ms=round(statistics.median(took or [0])),
             key_worst_ms=round(max(took, default=0)),
-            keys_seen=len(took),
+            keys_seen=len(took) // bursts,
             pictures_s=round(rate, 1),
             kb_s=round((way.down - down) / 1000 / lasted, 1),
             cpu=round(cost, 2),
@@ -197,7 +204,13 @@ async def _visit(
 
 
 async def _measure(
-    remotes: Sequence[Remote], sizes: Sequence[Size], lines: Mapping[str, Lines], directory: Path, *, over_tor: bool
+    remotes: Sequence[Remote],
+    sizes: Sequence[Size],
+    lines: Mapping[str, Lines],
+    directory: Path,
+    *,
+    over_tor: bool,
+    bursts: int,
 ) -> list[Row]:
     rows = list[Row]()
     async with AsyncExitStack() as until:
@@ -216,7 +229,7 @@ async def _measure(
                     async with remote.host(Path(folder), size) as host:
                         for kind, over in lines.items():
                             print(f"  {remote.name}, {size[0]}x{size[1]}, {kind}", file=sys.stderr, flush=True)
-                            rows += [row async for row in _visit(remote, host, size, kind, over, own)]
+                            rows += [row async for row in _visit(remote, host, size, kind, over, own, bursts)]
     return rows
 
 
@@ -252,6 +265,7 @@ def main(
     rtts: Sequence[int] = (),
     sizes: Sequence[Size] = (),
     mbit: float | None = None,
+    bursts: int = 1,
     jitters: bool = False,
     over_tor: bool = False,
     as_json: bool = False,
@@ -265,7 +279,7 @@ def main(
     with tempfile.TemporaryDirectory(prefix="sb-") as folder:
         share_x_cookie(Path(folder))
         rows = _with_ratios(
-            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), over_tor=over_tor))
+            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), over_tor=over_tor, bursts=bursts))
         )
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))

@@ -8,6 +8,7 @@ import httpx
 import pytest
 import trio
 
+from node.cli import main
 from node.control.server import ControlServer, Request
 from node.home.data_directory import Home
 from node.proofs import bundles
@@ -16,6 +17,7 @@ from node.proofs.extract import ExtractRequest, extract
 from node.proofs.verify import VerifyRequest, verify
 from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
+from pipeline.sealing import writer
 from tests.node.test_cli import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -38,6 +40,18 @@ def test_session_is_exported_verified_and_extracted_silently(recorded, home, tmp
     proof.write_bytes(changed)
     assert not verify(VerifyRequest(proof)).valid
     assert capsys.readouterr() == ("", "")
+
+
+def test_check_with_keys_finds_a_tail_of_other_content(recorded, home, tmp_path, monkeypatch, capsys):
+    assert verify(VerifyRequest(recorded, with_keys=True), Home(home)).with_keys
+    monkeypatch.setattr(writer, "_hashing", lambda plain, _hasher: plain)
+    assert main(["--home", str(home), "--json", "record", "--input", str(tmp_path / "input")]) == 0
+    forged = json.loads(capsys.readouterr().out.splitlines()[-1])["session"]
+    assert verify(VerifyRequest(forged), Home(home)).ok
+    result = verify(VerifyRequest(forged, with_keys=True), Home(home))
+    assert (result.valid, result.with_keys, [fault.chunk for fault in result.faults]) == (False, False, ["video/0"])
+    assert main(["--home", str(home), "verify", forged, "--with-keys"]) == 1
+    assert "does not match a head that was signed during the recording" in capsys.readouterr().out
 
 
 async def test_web_ui_shows_the_warnings_of_an_export(

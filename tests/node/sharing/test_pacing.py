@@ -184,6 +184,18 @@ async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
     assert [at - typed_at for at in asked] == [pytest.approx(KEY_REST_S, abs=0.05)]
 
 
+@pytest.mark.parametrize(("fps", "typing_s", "expected"), [(4, 5, [30]), (4, 40, [41.75]), (8, 0, [30]), (4, 0, [])])
+async def test_keyframe_follows_30_seconds_of_use_once_typing_pauses(autojump_clock, fps, typing_s, expected):
+    asked = []
+    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
+    for number in range(55 * fps):
+        if number < typing_s * fps:
+            broadcast.note_input()
+        broadcast.show(Fragment(boxes.frame(number, 0, b"", key=not number), 0, 0))
+        await trio.sleep(1 / fps)
+    assert asked == expected
+
+
 @pytest.mark.parametrize("rate", [125_000, 500_000])
 def test_link_rate_is_learnt_from_large_frames_even_if_they_queue(rate):
     pacer, free_at, round_trip = FramePacer(), 0.0, 0.3
