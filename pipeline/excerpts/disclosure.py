@@ -13,8 +13,9 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.records import Most, Size, unpack
-from pipeline.excerpts.tree import BLOCK_BYTES, blocks_of, root_hash, sibling_hashes
+from pipeline.excerpts.tree import blocks_of, root_hash, sibling_hashes
 from pipeline.proofs.manifest import Chunk, Head, Signed, Tail
+from pipeline.sealing.cut_points import BLOCK_BYTES
 from pipeline.sealing.sealed_file import PLAIN_BYTES_MAX
 from pipeline.stream import Stream
 

@@ -13,8 +13,7 @@ from blake3 import blake3
 from numpy.typing import NDArray
 
 from consensus.encoding import MalformedError
-
-BLOCK_BYTES: Final = 1024
+from pipeline.sealing.cut_points import BLOCK_BYTES
 
 _Words = NDArray[np.uint32]
 _HASH_BYTES: Final = 32
