@@ -73,6 +73,10 @@ class ErrorId(StrEnum):
     SESSION_NOT_CLOSED = auto()
     SESSION_NOT_SEALED = auto()
     SESSION_NOT_VIDEO = auto()
+    EXCERPT_BEYOND_END = auto()
+    EXCERPT_ALL_WITHHELD = auto()
+    EXCERPT_TOO_SHORT = auto()
+    EXCERPT_IMPOSSIBLE = auto()
     # Recording and sharing
     MONITOR_NAME_MISSING = auto()
     WINDOW_NAME_MISSING = auto()

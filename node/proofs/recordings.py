@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+from collections.abc import Callable
 from functools import partial
 
 from node.console import format_time
@@ -16,8 +17,9 @@ from node.sessions.read_home import closed_session, open_for_reading, resolve_se
 from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
 from node.wallet.passphrases import passphrase_from_others, unlock
+from node.wallet.vault import Secrets
 from pipeline.proofs.archive import chunk_name, entries
-from pipeline.proofs.bundle import Verdict, verify_bundle
+from pipeline.proofs.bundle import ONLY_EXCERPT, Verdict, verify_bundle
 from pipeline.sealing.seal import SessionKeys
 
 
@@ -25,6 +27,11 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     """Open a local session or the session in a bundle. It stays readable until `stack` is closed."""
     if os.path.isfile(name):
         return _open_bundle(name, home, passphrase_file, stack)
+    return open_session(name, home, partial(unlock, home, passphrase_file))
+
+
+def open_session(name: str, home: Home, secrets: Callable[[], Secrets]) -> Recording:
+    """Open a closed local session. `secrets` is called only if its recording exists."""
     with open_for_reading(home.records) as reader:
         kept = closed_session(reader, resolve_session(reader, name))
         deletion = deletion_of(reader, kept.opening.session)
@@ -37,7 +44,7 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     manifest = kept.manifest
     files = chunks_of(home)
     assert manifest is not None
-    secret = unlock(home, passphrase_file).session_secret(opening.key_generation, opening.session)
+    secret = secrets().session_secret(opening.key_generation, opening.session)
     gaps = manifest.gaps
     ended = manifest.ended
     repair = partial(repair_session, LocalSessions.of(home), opening.session)
@@ -65,6 +72,8 @@ def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: cont
         if not starts_as_bundle(file):
             raise CheckFailedError(f"{name} is not a proof bundle, or its start is damaged; nothing was written")
         first = verdict.faults[0]
+        if first.reason == ONLY_EXCERPT:
+            raise CheckFailedError(f"{name} is an excerpt, not a whole recording: add --excerpt to accept it")
         raise CheckFailedError(
             f"{name} was changed or damaged: {first.chunk or first.part}: {first.reason}; nothing was written"
         )
@@ -80,13 +89,13 @@ def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: cont
         verdict.chunks,
         verdict.heads,
         lambda chunk: held[chunk_name(chunk)],
-        _secret(verdict, name, home, passphrase_file),
+        bundle_secret(verdict, name, home, passphrase_file),
         early_end=None if verdict.manifest.complete else verdict.manifest.reason,
     )
 
 
-def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None) -> bytes:
-    """Return the secret of a bundle's session, either from the bundle or derived from this node's keys."""
+def bundle_secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None) -> bytes:
+    """Return the secret that opens a bundle or an excerpt, either from the file or derived from this node's keys."""
     from node.wallet.handover import open_with_identity, open_with_passphrase
 
     opening = verdict.opening
@@ -101,7 +110,8 @@ def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None
             f"{name} is encrypted for {names}: select that node's data directory with --home" if names else closed
         )
     secrets = unlock(home, passphrase_file)
-    if handover is not None and secrets.identity.public != opening.identity:
+    # An excerpt has no chunks, and its secret does not derive from the owner's keys.
+    if handover is not None and (secrets.identity.public != opening.identity or not verdict.with_chunks):
         return open_with_identity(handover, secrets.identity)
     secret = secrets.session_secret(opening.key_generation, opening.session)
     first = verdict.chunks[0]

@@ -50,7 +50,7 @@ def fragment_span(
         if name in {b"ftyp", b"moof"} and not has_header:
             raise MalformedError("a run has no segment header that counts time from the opening")
         if name == b"moof":
-            first, last = _times(stream, body)
+            first, last = fragment_times(stream, body)
             if span is None and stream is Stream.VIDEO and not split_fragment(body)[2]:
                 raise MalformedError("a run does not start with a keyframe")
             span = span[0] if span else first, last
@@ -82,7 +82,8 @@ def _whole_boxes(parts: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
         raise broken
 
 
-def _times(stream: Stream, moof: bytes) -> tuple[int, int]:
+def fragment_times(stream: Stream, moof: bytes) -> tuple[int, int]:
+    """Return the time that one fragment covers, in ms from the opening. Raises MalformedError."""
     ticks = time_of(moof)
     count = int.from_bytes(moof[80:84], "big")
     size = 100 if stream is Stream.VIDEO else 88 + 4 * count
