@@ -1,14 +1,44 @@
-"""Benchmark of the throughput of `verify` with a warm cache, and of its start-up time."""
+"""Benchmark of the throughput of `verify` with a warm cache, of its start-up time, and of checking an excerpt."""
 
 import json
 import os
 import statistics
 import subprocess
 import sys
+import time
 from pathlib import Path
 
+from pipeline.excerpts.container import read_excerpt
+from pipeline.excerpts.content import open_excerpt
+from pipeline.sources import sound
+from pipeline.stream import Stream
+from pipeline.video import boxes
 from tests.bench import seal
 from tests.bench.measure import run, spread
+from tests.pipeline import excerpts
+
+
+def excerpt_cost(rounds: int) -> float:
+    """Print and return the CPU time to check two minutes at 4 Mbit/s and 25 fps, with sound and an audit trail."""
+    video, audio, trail = [], [], []
+    for number, at in enumerate(range(0, 175_000, 40), 1):
+        frame = boxes.frame(number, at, os.urandom(20_000), key=not at % 30_000)
+        video.append((at, frame if at else excerpts.HEADERS[0] + frame))
+    for number, at in enumerate(range(0, 175_000, 500), 1):
+        fragment = sound.fragment(number, 48 * at, [os.urandom(300) for _ in range(23)])
+        audio.append((at, fragment if at else sound.segment_header() + fragment))
+        trail.append((at, b'{"k":"key","t":%d}\n' % at))
+    streams = {Stream.VIDEO: video, Stream.AUDIT: trail, Stream.SOUND: audio}
+    recorded = excerpts.record_fragments("bench", streams, chunk_ms=26_000)
+    file = recorded.export({stream: [recorded.between(stream, 30_000, 150_000)] for stream in Stream})
+    sealed = read_excerpt(memoryview(file))
+    cpus = []
+    for _ in range(rounds):
+        began = time.process_time()
+        assert open_excerpt(sealed, excerpts.SECRET).spans(Stream.VIDEO) == ((30_000, 150_000),)
+        cpus.append(time.process_time() - began)
+    print(f"  an excerpt of two minutes, {len(file) / 1e6:.0f} MB, beyond records and passphrase: {spread(cpus)} CPU-s")
+    return statistics.median(cpus)
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
@@ -34,4 +64,8 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             starts.append(start.wall)
     print(f"  verify, {large['bytes_out'] / 1e9:.2f} GB sealed, warm: {spread(speeds)} GB/s, {spread(cpus)} CPU-s/GB")
     print(f"  verify of a 0.1 MB session from start to end: {spread(starts)} s")
-    return {"gb_per_s": statistics.median(speeds), "start_s": statistics.median(starts)}
+    return {
+        "gb_per_s": statistics.median(speeds),
+        "start_s": statistics.median(starts),
+        "excerpt_cpu_s": excerpt_cost(rounds),
+    }
