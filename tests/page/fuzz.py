@@ -1,6 +1,6 @@
-"""Seeded fuzzing of the bundle, archive, visit file and token parsers under a memory cap.
+"""Seeded fuzzing of the bundle, archive, excerpt, visit file and token parsers under caps on memory and CPU time.
 
-`python -m tests.page.fuzz ROUNDS SEED` fails if a parser raises anything but its own error, or needs too much memory.
+`python -m tests.page.fuzz ROUNDS SEED` fails if a parser raises anything but its own error, or exceeds a cap.
 The seed fixes the damage. The token's keys are new in each run, so a failing input is printed.
 """
 
@@ -10,19 +10,25 @@ import random
 import re
 import resource
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from consensus.encoding import MalformedError, decode, encode
+from consensus.records import pack
 from node.chain.evidence import read_evidence
+from pipeline.excerpts.container import read_excerpt
+from pipeline.excerpts.runs import fragment_span
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, TIMESTAMPS, VERSION_NAME, entries, layout
 from pipeline.proofs.bundle import verify_bundle
 from pipeline.proofs.packaging import unpack_bundle
 from pipeline.proofs.rfc3161 import read_token, trusted_root
 from pipeline.proofs.timestamps import SignedRecords, verify_timestamps
 from pipeline.proofs.visit import verify_visit
+from pipeline.stream import Stream
+from tests.pipeline import excerpts
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.packagings import tarred, zipped, zipped_wide
 from tests.pipeline.sessions import archived, small
@@ -30,6 +36,8 @@ from tests.pipeline.visits import joined, visit
 from tests.vectors.stored import FOLDER
 
 HEADROOM_BYTES = 100_000_000
+CPU_SECONDS = 60
+"""The cap on CPU time, to which each round adds a second."""
 PARTS = small().records()
 
 
@@ -80,6 +88,19 @@ def parse_bundle(file: bytes) -> None:
         verify_timestamps(verdict.timestamps or b"", SignedRecords(b"", (), b""))
 
 
+def parse_disclosure(plain: bytes) -> None:
+    """Parse an excerpt whose first chunk file decrypts to `plain`."""
+    sample = excerpts.sample()
+    excerpts.outcome(excerpts.resealed(sample, {next(iter(excerpts.disclosures(sample.file))): plain}))
+
+
+def parse_run(data: bytes) -> None:
+    """Parse bytes that a modified recorder could have signed."""
+    for stream in (Stream.VIDEO, Stream.SOUND):
+        with suppress(MalformedError):
+            fragment_span(stream, [data[:1000], data[1000:]], is_marked=True, has_header=False)
+
+
 def main(rounds: int, seed: int) -> None:
     root = certify("Root", None, CA, is_rsa=True)
 
@@ -97,14 +118,24 @@ def main(rounds: int, seed: int) -> None:
         zipped(files),
         zipped_wide(files),
     ]
+    excerpt = excerpts.sample()
+    disclosure = pack(next(iter(excerpts.disclosures(excerpt.file).values())))
     targets: list[tuple[Callable[[bytes], object], list[bytes]]] = [
         (parse_bundle, containers[:2]),
         (parse_bundle, containers[2:]),
         (lambda file: verify_visit(io.BytesIO(file)).to_json(), [joined(visit())]),
+        (lambda file: read_excerpt(memoryview(file)), [excerpt.file]),
+        (parse_disclosure, [disclosure]),
+        (parse_run, [excerpt.recorded.plains[stream][0] for stream in (Stream.VIDEO, Stream.SOUND)]),
         (parse_token, [stamp(certify("TSA", certify("CA", root, CA), TIME_STAMPING), b"record")]),
     ]
     cap = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize() + HEADROOM_BYTES
     resource.setrlimit(resource.RLIMIT_AS, (cap, cap))
+    seconds = int(time.process_time()) + CPU_SECONDS + rounds
+    resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))
+    flood = b"\x9a" + (3_000_000).to_bytes(4) + b"\x80" * 3_000_000
+    parse_disclosure(flood)
+    parse_disclosure(disclosure.replace(encode("ranges"), encode("ranges") + flood))
     for bundle in floods(3_000_000):
         parse_bundle(bundle)
     rng = random.Random(seed)
