@@ -108,6 +108,8 @@ class Excerpt:
                     run_offset = offset
                     opens_at = read_mark(stream, key, Edge.START, start, data, start)
                     if opens_at is not None and stream is not Stream.AUDIT:
+                        if int.from_bytes(data[:4], "big") > len(data):  # other bytes could complete the header
+                            raise MalformedError("a run does not consist of whole fragments")
                         size += len(header_at(data, 0))
                 end = offset + len(data)
                 closes_at = read_mark(stream, key, Edge.END, start + len(data), data, start)
@@ -116,8 +118,12 @@ class Excerpt:
                 yield _Section(chunk, start, size, run_offset, opens_at, closes_at)
 
     def _read_runs(self, stream: Stream, disclosed: Sequence[Chunk]) -> Iterator[DisclosedRun]:
+        previous_start = 0
         for _, sections in groupby(self._read_sections(stream, disclosed), lambda section: section.run_offset):
             if run := self._read_run(stream, sections):
+                if run.first < previous_start:
+                    raise MalformedError("the runs are not in the order of their times")
+                previous_start = run.first
                 yield run
 
     def _read_run(self, stream: Stream, sections: Iterator[_Section]) -> DisclosedRun | None:

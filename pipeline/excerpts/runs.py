@@ -68,9 +68,14 @@ def _whole_boxes(parts: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
             unread += len(part)
             yield part
 
+    def refuse_long_size(data: bytearray, at: int, _position: int) -> int:
+        if data[at : at + 4] == b"\0\0\0\1":  # a 64-bit size would move the fields that are read at fixed offsets
+            raise broken
+        return at
+
     allowed = _ANY
     try:
-        for name, _, size, body in boxes(counted(), _FOLLOWERS):
+        for name, _, size, body in boxes(counted(), _FOLLOWERS, refuse_long_size):
             if name not in allowed:
                 raise broken
             allowed = _FOLLOWERS.get(name, _ANY)
