@@ -1,7 +1,8 @@
 """The actions that Python programs use most, under one stable name. See docs/reference/python.md."""
 
 from node.home.data_directory import Home
-from node.proofs.export import ExportRequest, ExportResult, export
+from node.proofs.excerpt_selection import ExcerptSelection
+from node.proofs.export import ExportRequest, ExportResult, export, preview_excerpt
 from node.proofs.verify import VerifyRequest, VerifyResult, verify
 from node.request_fields import naming_fields
 from node.sessions.recording.observer import RecordResult
@@ -19,9 +20,11 @@ unlock_home = naming_fields(unlock_home)
 record = naming_fields(record)
 share = naming_fields(share)
 export = naming_fields(export)
+preview_excerpt = naming_fields(preview_excerpt)
 verify = naming_fields(verify)
 
 __all__ = [
+    "ExcerptSelection",
     "ExportRequest",
     "ExportResult",
     "Home",
@@ -35,6 +38,7 @@ __all__ = [
     "VerifyResult",
     "create_home",
     "export",
+    "preview_excerpt",
     "read_policy",
     "record",
     "share",

@@ -10,7 +10,7 @@ TEXT_MAX: Final = 2000
 """The number of characters that are logged of a value. No longer reason is accepted."""
 TEXTS: Final = frozenset(
     {
-        *("session", "reason", "stream", "out"),
+        *("session", "reason", "stream", "out", "include", "withhold", "disclosed"),
         *("name", "new_name", "role", "scope", "scopes"),
         *("right", "rights", "allow", "node", "nodes", "days"),
         *("amount", "percent", "month", "batch", "proposal", "support", "level"),

@@ -2,13 +2,15 @@
 
 import re
 from dataclasses import dataclass
+from typing import Final
 
 from node import value_parsers
 from node.console import clock
 from node.exits import ErrorId, UsageError
+from node.request_fields import check_type
 from node.sessions.export.coverage import Span, subtract
 
-_OPEN_END = 10**12
+_OPEN_END: Final = 10**12
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +24,8 @@ class ExcerptSelection:
 
     def __post_init__(self) -> None:
         for name, spans in (("include", self.include), ("withhold", self.withhold)):
-            if not isinstance(spans, tuple | list) or not all(map(_is_span, spans)):
+            check_type(name, spans, tuple)
+            if not all(map(_is_span, spans)):
                 raise UsageError(
                     f"{name} must list spans in whole milliseconds, each with its start first: write ((0, 90_000),)",
                     ErrorId.INVALID_FIELD,

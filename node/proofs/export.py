@@ -2,16 +2,18 @@
 
 import contextlib
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from consensus.ids import Digest, SessionId
 from node.console import shell_word
 from node.exits import UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
-from node.proofs.bundles import BundleWarnings, prepare_bundle
+from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
+from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.progress import StageProgress, no_progress
 from node.request_fields import check_choices, check_type
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
@@ -23,7 +25,11 @@ from pipeline.proofs.manifest import Opening
 from pipeline.proofs.remarks import Remarks
 
 if TYPE_CHECKING:
+    from node.proofs.excerpt_plan import ExcerptPlan
+    from node.sessions.export.playback import Recording
     from node.wallet.vault import Secrets
+
+_PIECE: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +59,15 @@ class ExportRequest:
     """The file with the vault's passphrase, which only a playable bundle and remarks need."""
     remarks: bool = False
     """Put the label and bookmarks into the page, unsigned. They are encrypted only if the bundle is playable."""
+    excerpt: ExcerptSelection | None = None
+    """Disclose only these spans. An excerpt is always playable, with a key of its own."""
+    accept_limits: bool = False
+    """Export an excerpt even if its preview lists `limits`."""
 
     @property
     def is_playable(self) -> bool:
-        """Whether the bundle includes the session key."""
-        return self.playable or bool(self.recipients)
+        """Whether the bundle includes the key to its content."""
+        return self.playable or bool(self.recipients) or self.excerpt is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +93,8 @@ class ExportResult:
     """The fingerprint of the signer's key, which the auditor needs from the owner."""
     has_remarks: bool
     """Whether the page contains a label or a bookmark."""
+    excerpt: "ExcerptPlan | None" = None
+    """What was disclosed, if the bundle is an excerpt."""
 
 
 def export(
@@ -92,28 +104,22 @@ def export(
 
     Only a playable bundle and remarks need the node's `secrets`. Without them, the vault is unlocked as usual.
     """
-    check_type("home", home, Home)
-    check_type("request", request, ExportRequest)
-    _check_request(request)
-    prepared = prepare_bundle(
-        home,
-        request.session if isinstance(request.session, str) else request.session.hex(),
-        with_chunks=request.with_chunks or request.is_playable,
-        anchored=request.anchored,
-        from_genesis=request.from_genesis,
-    )
+    prepared, caller = _prepare(home, request, secrets)
     opening = prepared.records.opening
-    caller = NodeCaller(home, request.passphrase_file)
-    caller.secrets = secrets
-    handover = _handover(caller, request, opening) if request.is_playable else None
+    plan = None
+    parts: Iterable[bytes]
+    if request.excerpt is None:
+        handover = _handover(caller, request, opening) if request.is_playable else None
+        parts, total = prepared.parts(handover), prepared.size(handover)
+    else:
+        plan, file = _excerpt(caller, request, prepared, progress)
+        parts, total = (bytes(file[at : at + _PIECE]) for at in range(0, len(file), _PIECE)), len(file)
     remarks = _remarks(caller, opening, encrypted=request.is_playable) if request.remarks else None
-    total = prepared.size(handover)
     bundle, page = _file_names(request, total)
     with contextlib.ExitStack() as stack:
         if page is not None and page != bundle:
             stack.enter_context(output(page, mode=0o644)).write(page_beside(Path(bundle).name, remarks))
         out = stack.enter_context(output(bundle))
-        parts = prepared.parts(handover)
         for part in [page_with(parts, remarks)] if page == bundle else parts:
             out.write(part)
             progress("exported", min(out.tell(), total), total)
@@ -133,14 +139,75 @@ def export(
         warnings=prepared.warnings,
         fingerprint=fingerprint(opening.identity),
         has_remarks=remarks is not None and bool(remarks.encode()),
+        excerpt=plan,
+    )
+
+
+def preview_excerpt(home: Home, request: ExportRequest, *, secrets: "Secrets | None" = None) -> "ExcerptPlan":
+    """Return what `export` would disclose for a request with an `excerpt`. Blocks; raises CommandError."""
+    prepared, caller = _prepare(home, request, secrets)
+    check_type("excerpt", request.excerpt, ExcerptSelection)
+    return _plan(caller, request, prepared)[1]
+
+
+def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> tuple[PreparedBundle, NodeCaller]:
+    check_type("home", home, Home)
+    check_type("request", request, ExportRequest)
+    _check_request(request)
+    prepared = prepare_bundle(
+        home,
+        request.session if isinstance(request.session, str) else request.session.hex(),
+        with_chunks=request.excerpt is None and (request.with_chunks or request.is_playable),
+        anchored=request.anchored,
+        from_genesis=request.from_genesis,
+    )
+    caller = NodeCaller(home, request.passphrase_file)
+    caller.secrets = secrets
+    return prepared, caller
+
+
+def _plan(caller: NodeCaller, request: ExportRequest, prepared: PreparedBundle) -> "tuple[Recording, ExcerptPlan]":
+    from node.proofs.excerpt_plan import plan_excerpt  # loads the key handling and the video code
+    from node.proofs.recordings import open_session
+
+    manifest = prepared.records.manifest
+    assert manifest is not None
+    assert request.excerpt is not None
+    recording = open_session(prepared.session.hex(), caller.home, caller.unlock)
+    return recording, plan_excerpt(recording, manifest, request.excerpt)
+
+
+def _excerpt(
+    caller: NodeCaller, request: ExportRequest, prepared: PreparedBundle, progress: StageProgress
+) -> "tuple[ExcerptPlan, memoryview]":
+    from node.proofs.excerpt_export import build_excerpt
+    from node.proofs.excerpt_plan import LIMIT_TEXTS
+
+    _check_recipients(request)
+    recording, plan = _plan(caller, request, prepared)
+    if plan.limits and not request.accept_limits:
+        limits = " ".join(LIMIT_TEXTS[limit] for limit in plan.limits)
+        raise UsageError(f"this excerpt has limits ({limits}): set request.accept_limits to export it")
+    return plan, build_excerpt(
+        prepared,
+        recording,
+        plan,
+        phrase=None if request.recipients else _passphrase(caller.home, request, "the excerpt"),
+        recipients=request.recipients,
+        directory=Path(request.out).parent,
+        progress=progress,
     )
 
 
 def _check_request(request: ExportRequest) -> None:
     check_choices("page", [request.page], ("beside", "embedded"))
+    if request.excerpt is not None:
+        check_type("excerpt", request.excerpt, ExcerptSelection)
+        if request.with_chunks or request.remarks:
+            raise UsageError("chunks and remarks may hold what an excerpt withholds: omit --with-chunks and --remarks")
     if request.playable_passphrase_file is not None and request.recipients:
         raise UsageError("a bundle opens with a passphrase or with keys: remove --playable-passphrase-file or --to")
-    if request.playable_passphrase_file is not None and not request.playable:
+    if request.playable_passphrase_file is not None and not request.is_playable:
         raise UsageError("only a playable bundle has a passphrase: add --playable or remove --playable-passphrase-file")
     if request.page == "embedded" and not is_page_name(str(request.out)):
         raise UsageError(
@@ -179,22 +246,32 @@ def _remarks(caller: NodeCaller, opening: Opening, *, encrypted: bool) -> Remark
 def _handover(caller: NodeCaller, request: ExportRequest, opening: Opening) -> bytes:
     """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
     from node.wallet.handover import own_session_secret, passphrase_handover, to_identity
-    from node.wallet.passphrases import new_passphrase, refuse_vault_passphrase
-    from pipeline.proofs.handover_record import RECIPIENTS_MAX, Handover, sign_handover
+    from pipeline.proofs.handover_record import Handover, sign_handover
+
+    _check_recipients(request)
+    secrets = caller.unlock()
+    secret = own_session_secret(secrets, opening)
+    if request.recipients:
+        recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(request.recipients))
+        return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
+    return passphrase_handover(secrets, opening, _passphrase(caller.home, request, "the playable bundle"))
+
+
+def _check_recipients(request: ExportRequest) -> None:
+    from pipeline.proofs.handover_record import RECIPIENTS_MAX
 
     if not (request.recipients or request.playable_passphrase_file or sys.stdin.isatty()):
         raise UsageError(
             "a playable bundle needs its own passphrase (--playable-passphrase-file FILE) or the recipient's key "
             "(--to KEY)"
         )
-    secrets = caller.unlock()
-    secret = own_session_secret(secrets, opening)
-    keys = dict.fromkeys(request.recipients)
-    if len(keys) > RECIPIENTS_MAX:
+    if len({*request.recipients}) > RECIPIENTS_MAX:
         raise UsageError(f"a bundle can have at most {RECIPIENTS_MAX} recipients: export it several times")
-    if keys:
-        recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in keys)
-        return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
-    phrase = new_passphrase(request.playable_passphrase_file, "the playable bundle", for_others=True)
-    refuse_vault_passphrase(caller.home, phrase)
-    return passphrase_handover(secrets, opening, phrase)
+
+
+def _passphrase(home: Home, request: ExportRequest, subject: str) -> bytes:
+    from node.wallet.passphrases import new_passphrase, refuse_vault_passphrase
+
+    phrase = new_passphrase(request.playable_passphrase_file, subject, for_others=True)
+    refuse_vault_passphrase(home, phrase)
+    return phrase

@@ -9,14 +9,16 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
+from node.console import clock
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.files.input_files import open_input
 from node.files.output_files import output
 from node.home.data_directory import Home
-from node.proofs.inputs import check_bundle_exists, names_visit_file
+from node.proofs.inputs import check_bundle_exists, names_visit_file, open_bundle_file
 from node.proofs.progress import StageProgress, no_progress
 from node.proofs.recordings import open_recording
 from node.proofs.verify import VerifyRequest, verify_visit_file
+from node.sessions.export.coverage import ExcerptCoverage, format_spans, subtract
 from node.sessions.export.playback import Recording
 from pipeline.proofs.manifest import Chunk
 from pipeline.sealing.cut_points import unpadded_trail
@@ -52,6 +54,8 @@ class ExtractRequest:
     raw: bool = False
     """Write the bytes exactly as they were recorded."""
     passphrase_file: str | None = None
+    excerpt: bool = False
+    """Accept an excerpt, which is otherwise refused."""
 
     def __post_init__(self) -> None:
         if self.sharp and (self.raw or self.stream is not Stream.VIDEO):
@@ -99,6 +103,7 @@ class ExtractResult:
     warnings: tuple[str, ...] = ()
     early_end: str | None = None
     """The signed reason why the recording was cut short, if it was."""
+    excerpt: ExcerptCoverage | None = None
 
 
 def extract(home: Home, request: ExtractRequest, *, progress: StageProgress = no_progress) -> ExtractResult:
@@ -108,6 +113,12 @@ def extract(home: Home, request: ExtractRequest, *, progress: StageProgress = no
         return _extract_visit(name, request, progress)
     if not os.path.isfile(name):
         check_bundle_exists(name, home)
+    elif request.excerpt:
+        from pipeline.excerpts.container import is_excerpt  # loads numpy
+
+        with open_bundle_file(name) as (_, file):
+            if is_excerpt(file.data):
+                return _extract_excerpt(file.data, home, request, progress)
     with contextlib.ExitStack() as stack:
         return _extract_recording(open_recording(name, home, request.passphrase_file, stack), request, progress)
 
@@ -136,6 +147,40 @@ def _extract_visit(name: str, request: ExtractRequest, progress: StageProgress) 
         written = _write(video.parts, out)
     assert verdict.statement is not None
     return ExtractResult(verdict.statement.session, written, None if sharp is None else sharp.report, is_visit=True)
+
+
+def _extract_excerpt(data: memoryview, home: Home, request: ExtractRequest, progress: StageProgress) -> ExtractResult:
+    """Verify an excerpt and write its content. Its spans keep their distance in time."""
+    from node.proofs.excerpt_reading import check_excerpt, coverage_of, excerpt_chapters, excerpt_tracks
+
+    name, stream = str(request.source), request.stream
+    if request.raw or request.span is not None:
+        raise UsageError(f"{name} is an excerpt, which is extracted as a whole: omit --raw, --from and --to")
+    verdict, excerpt = check_excerpt(data, name, home, request.passphrase_file)
+    if excerpt is None:
+        raise CheckFailedError(
+            f"the excerpt {name} was changed or damaged: {verdict.faults[0].reason}; nothing was written"
+        )
+    if not (spans := excerpt.spans(stream)):
+        raise UnavailableError(f"this excerpt has nothing of the {stream.name.lower()} stream")
+    warnings = list[str]()
+    with _open_output(request, len(data)) as out, _conversion(request, progress) as sharp, _explained(request):
+        if stream is Stream.AUDIT:
+            written = _write(unpadded_trail(excerpt.parts(stream)), out)
+        else:
+            tracks = excerpt_tracks(excerpt) if stream is Stream.VIDEO else excerpt_tracks(excerpt, (stream,))
+            written = _write(movie(tracks, excerpt_chapters(excerpt, stream), sharp=sharp).parts, out)
+            warnings.append(f"this file starts at {clock(spans[0][0] / 1000)} of the recording, and carries no proof")
+    if stream is Stream.VIDEO and (between := subtract([(spans[0][0], spans[-1][1])], spans)):
+        warnings.append(f"players keep showing the last picture during the withheld {format_spans(between)}")
+    return ExtractResult(
+        excerpt.opening.session,
+        written,
+        None if sharp is None else sharp.report,
+        is_indexed=stream is not Stream.AUDIT,
+        warnings=tuple(warnings),
+        excerpt=coverage_of(excerpt),
+    )
 
 
 def _extract_recording(recording: Recording, request: ExtractRequest, progress: StageProgress) -> ExtractResult:

@@ -2,7 +2,7 @@
 
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -18,12 +18,14 @@ from node.network_spec.membership import load
 from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.proofs.progress import StageProgress, no_progress
 from node.request_fields import check_choices, check_field, check_type
+from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
-from pipeline.proofs.bundle import NO_SIGNER, Fault
+from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
+from pipeline.proofs.packaging import Unpacked
 from pipeline.proofs.visit import verify_visit
 from pipeline.proofs.visit_verdict import VisitVerdict
 
@@ -56,6 +58,8 @@ class VerifyRequest:
     passphrase_file: str | None = None
     with_keys: bool = False
     """Decrypt every chunk and compare it with the hashes in the heads, against which excerpts are proved."""
+    excerpt: bool = False
+    """Accept an excerpt, which is otherwise not valid. Checking it needs its passphrase or its recipient's keys."""
 
     @property
     def name(self) -> str:
@@ -83,6 +87,7 @@ class Packaging:
     problem: str | None
     """Why the file could not be unpacked."""
     is_bundle: bool
+    is_excerpt: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +116,11 @@ class VerifyResult:
     def __bool__(self) -> bool:
         """Return `ok`, so that `if verify(…):` does not accept a damaged bundle."""
         return self.ok
+
+    @property
+    def excerpt(self) -> ExcerptCoverage | None:
+        """The times that a valid excerpt covers, or None for anything else."""
+        return self.checks.excerpt
 
     @property
     def unmet(self) -> str | None:
@@ -200,7 +210,12 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
     if Path(request.name).is_file():
         with open_bundle_file(request.name) as (name, file):
             checks = check(file)
-            packaging = Packaging(name, file.layers, file.problem, checks.verdict.valid or starts_as_bundle(file))
+            is_excerpt = any(fault.reason == ONLY_EXCERPT for fault in checks.verdict.faults)
+            if is_excerpt and request.excerpt:
+                checks = _verify_excerpt(file, request, home, check)
+            packaging = Packaging(
+                name, file.layers, file.problem, checks.verdict.valid or starts_as_bundle(file), is_excerpt
+            )
     else:
         check_session_name(request.name, home)
         with open_for_reading(home.records) as reader:
@@ -214,6 +229,18 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
     if result.valid and (request.with_keys or request.seen):
         return _check_with_keys(result, request, home, progress)
     return result
+
+
+def _verify_excerpt(
+    file: Unpacked, request: VerifyRequest, home: Home, check_times: Callable[[Verdict], VerificationResult]
+) -> VerificationResult:
+    from node.proofs.excerpt_reading import check_excerpt, coverage_of  # loads the key handling and the video code
+
+    if request.seen or request.with_keys:
+        raise UsageError(f"{request.name} is an excerpt: omit --seen and --with-keys, which check a whole recording")
+    verdict, content = check_excerpt(file.data, request.name, home, request.passphrase_file)
+    checks = replace(check_times(verdict), members=file.members)
+    return replace(checks, excerpt=coverage_of(content)) if content and checks.verdict.valid else checks
 
 
 def check_session_name(name: str, home: Home) -> None:

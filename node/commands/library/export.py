@@ -1,24 +1,58 @@
 """The `export` command: write a session as a proof bundle that a third party can verify and, optionally, play."""
 
 import argparse
+from dataclasses import replace
 from pathlib import Path
 
 from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
+from node.commands.library.excerpt_text import print_plan
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, shell_word, size
-from node.exits import DONE
+from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
-from node.proofs.export import ExportRequest, ExportResult, export, is_page_name
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.proofs.export import ExportRequest, ExportResult, export, is_page_name, preview_excerpt
+from node.sessions.export.coverage import format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
+from node.sessions.local_fallback import NodeCaller
+from pipeline.stream import Stream
 
 
 def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
-    has_passphrase = args.playable and not args.to
+    request = _request(args, console)
+    secrets = None
+    if request.excerpt is not None:
+        secrets = NodeCaller(home, args.passphrase_file).unlock()
+        plan = preview_excerpt(home, request, secrets=secrets)
+        session = plan.content.opening.session
+        print_plan(plan, console)
+        if args.dry_run:
+            console.say("Nothing was written, because of --dry-run.")
+            console.result({"session": session, "excerpt": plan.to_json(), "dry_run": True})
+            return DONE
+        if plan.limits and not console.confirm("Export it with these limits?", "nothing was exported", yes=args.yes):
+            return NO
+        request = replace(request, session=session, accept_limits=True)
+    with progress_lines(console) as progress:
+        result = export(home, request, secrets=secrets, progress=progress)
+    if result.excerpt is not None:
+        args.disclosed = format_spans(result.excerpt.disclosed[Stream.VIDEO])  # for the administrative log
+    _print_result(request, result, home, console)
+    return DONE
+
+
+def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
+    excerpt = None
+    if args.include or args.withhold:
+        excerpt = ExcerptSelection(tuple(map(parse_span, args.include)), tuple(map(parse_span, args.withhold)))
+    elif args.dry_run:
+        raise UsageError("--dry-run previews an excerpt: add --include or --withhold")
+    has_passphrase = (args.playable or excerpt is not None) and not args.to
     if args.playable_passphrase_file is not None and not has_passphrase:  # released scripts may pass it always
         console.warn("--playable-passphrase-file is ignored: it applies only with --playable, and without --to.")
-    request = ExportRequest(
+    return ExportRequest(
         args.session,
         args.out,
         with_chunks=args.with_chunks,
@@ -31,16 +65,24 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
         recipients=tuple(args.to or ()),
         passphrase_file=args.passphrase_file,
         remarks=args.remarks,
+        excerpt=excerpt,
     )
-    with progress_lines(console) as progress:
-        result = export(home, request, progress=progress)
+
+
+def _span(text: str) -> str:
+    """Check a span, and keep it as it was typed for the administrative log."""
+    parse_span(text)
+    return text
+
+
+def _print_result(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
     _print_files(request, result, console)
     _print_contents(request, result, console)
     _print_next_steps(request, result, home, console)
     console.result(
         {
             "session": result.session,
-            "out": args.out,
+            "out": request.out,
             "page": result.page,
             "bundle": result.bundle,
             "bytes": result.size,
@@ -53,9 +95,9 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
             "recipients": [*request.recipients],
             "fingerprint": result.fingerprint,
             "remarks": result.has_remarks,
+            **({} if result.excerpt is None else {"excerpt": result.excerpt.to_json()}),
         }
     )
-    return DONE
 
 
 def _print_files(request: ExportRequest, result: ExportResult, console: Console) -> None:
@@ -69,6 +111,8 @@ def _print_files(request: ExportRequest, result: ExportResult, console: Console)
     what = "with its chunks" if result.with_chunks else "without its chunks (--with-chunks adds them)"
     if result.deleted:
         what = "with the record of its deletion"
+    elif result.excerpt is not None:
+        what = "as an excerpt"
     console.say(f"Exported session {result.session.hex()} {what}: {result.bundle}, {size(result.size)}.")
     if request.page == "embedded" and result.page != result.bundle:
         console.warn(
@@ -103,21 +147,25 @@ def _print_contents(request: ExportRequest, result: ExportResult, console: Conso
 
 def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
     bundle, page = result.bundle, result.page
+    source = shell_word(bundle) if result.excerpt is None else f"{shell_word(bundle)} --excerpt"
     if page == bundle:
         console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
     if result.anchored:
         network = result.warnings.former_network or home.network
-        console.say(f"To verify it: lucid-node verify {shell_word(bundle)} --network {shell_word(network)}")
+        console.say(f"To verify it: lucid-node verify {source} --network {shell_word(network)}")
         console.say("An auditor needs a copy of that network file to check the anchors.")
     else:
-        console.say(f"To verify it: lucid-node verify {shell_word(bundle)}")
+        console.say(f"To verify it: lucid-node verify {source}")
     if page is not None and page != bundle:
         console.say(f"Or open {page} in a browser and choose {Path(bundle).name} there. The page works offline.")
     if request.is_playable:
         keys = " or ".join(request.recipients)
         who = f"The owner of {keys}" if keys else "Anyone with the bundle and its passphrase"
-        console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
-        console.say(f"  lucid-node extract {shell_word(bundle)} --out video.mp4")
+        if result.excerpt is not None:
+            console.say(f"{who} can check and watch this excerpt, but cannot decrypt the rest:")
+        else:
+            console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
+        console.say(f"  lucid-node extract {source} --out video.mp4")
         if page is not None and not keys:
             console.say("The page plays it too. Send the passphrase by another channel than the file.")
     console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")
@@ -138,11 +186,14 @@ def define_export(parser: CommandParser) -> None:
         "checking by other means. A bundle of more than 50 MB is written beside the page instead, with the extension "
         ".tar; in a script it is refused, so use `--page` there. "
         "With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
+        "`--include` and `--withhold` write an excerpt, which proves and plays only a part of the recording. Times are "
+        "those of the player, and cuts round inwards. An excerpt needs a passphrase or `--to`, like a playable bundle.",
         examples=[
             "lucid-node export last --with-chunks --page --out proof.tar",
             "lucid-node export last --in-page --out proof.html",
             "lucid-node export last --in-page --playable --remarks --out review.html",
             "lucid-node export last --playable --out review.tar",
+            "lucid-node export last --include 10:00-12:00 --in-page --out excerpt.html",
         ],
     )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
@@ -183,3 +234,15 @@ def define_export(parser: CommandParser) -> None:
         action="append",
         help="encrypt the session key to this auditor's identity instead of a passphrase; can be repeated",
     )
+    for option, text in (
+        ("--include", "export an excerpt of this span, such as 10:00-12:00 or 55:00-end; can be repeated"),
+        ("--withhold", "export an excerpt without this span; can be repeated"),
+    ):
+        parser.add_argument(option, metavar="SPAN", type=_span, action="append", default=[], help=text)
+    parser.add_argument(
+        "--dry-run", action="store_true", help="show what the excerpt would disclose, and write nothing"
+    )
+    parser.add_argument(
+        "--yes", action="store_true", help="accept what the excerpt cannot prove or hide without asking"
+    )
+    parser.keep_abbreviations("--in-page", "--with-chunks")

@@ -9,6 +9,7 @@ from typing import Final
 
 from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
+from node.commands.library.excerpt_text import print_coverage
 from node.commands.options import CommandParser, logged
 from node.commands.storage.restore import fetch_session
 from node.console import Console, clock, format_count, size
@@ -64,6 +65,7 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
         sharp=args.sharp,
         index=args.index,
         raw=args.raw,
+        excerpt=args.excerpt,
         passphrase_file=args.passphrase_file,
     )
     with contextlib.ExitStack() as stack:
@@ -90,6 +92,8 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
         "tiles": result.file.has_tiles,
         "ended_early": result.early_end,
     }
+    if result.excerpt is not None:
+        fields["excerpt"] = result.excerpt.to_json()
     if result.tiles is not None:
         fields |= report_tiles(result.tiles, console, is_gap=result.is_gap)
     elif result.file.has_tiles:
@@ -102,6 +106,9 @@ def _print_result(request: ExtractRequest, result: ExtractResult, out: str, cons
     written = size(result.file.size)
     if result.is_visit:
         console.say(f"Extracted the visit to {out}, {written}. This copy has no proof: keep {request.source} too.")
+    elif result.excerpt is not None:
+        console.say(f"{result.excerpt.headline}, unchanged. Extracted to {out}, {written}.")
+        print_coverage(result.excerpt, console)
     else:
         console.say(f"Extracted session {result.session.hex()} to {out}, {written}.")
     if result.file.is_mp4 or request.stream is Stream.AUDIT:
@@ -169,4 +176,5 @@ def define_extract(parser: CommandParser) -> None:
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
     )
+    parser.add_argument("--excerpt", action="store_true", help="accept an excerpt, which otherwise exits with 1")
     parser.keep_abbreviations("--stream")

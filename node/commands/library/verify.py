@@ -5,6 +5,7 @@ import os
 from typing import TYPE_CHECKING, Final, get_args
 
 from node.commands.library.bundle_files import progress_lines
+from node.commands.library.excerpt_text import print_coverage
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
 from node.commands.options import CommandParser, not_logged
@@ -27,7 +28,7 @@ from node.proofs.verify import (
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
-from pipeline.proofs.bundle import CHUNK_MISSING, Verdict
+from pipeline.proofs.bundle import CHUNK_MISSING
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
 from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeVerdict
@@ -54,6 +55,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         trusted_voters=args.trusted_voters,
         timestamp_roots=tuple(args.timestamp_root or ()),
         seen=args.seen,
+        excerpt=args.excerpt,
         with_keys=args.with_keys,
         passphrase_file=args.passphrase_file,
     )
@@ -96,17 +98,8 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
             console.say("`lucid-node scrub` restores missing chunks from a backup that includes them.")
             if has_network:
                 console.say("While the node is running, --from-network fetches them from storage nodes.")
-    elif packaging.problem == EMPTY_PAGE:
-        console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
-    elif packaging.problem is not None:
-        console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
-        console.say("  This is a problem of the packaging. It says nothing about the recording.")
-    elif not packaging.is_bundle:
-        console.say(f"NOT VALID: {packaging.file} is not a proof bundle, or its start is damaged.")
-        console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     else:
-        _print_verdict(request, result, console)
-        _print_packaging(request.name, packaging, console)
+        _print_file_verdict(request, result, packaging, console)
     if checks.members:
         console.say(f"The file that was checked in the archive: {' in '.join(map(repr, reversed(checks.members)))}")
     if checks.anchored.is_untrusted:
@@ -117,6 +110,23 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
         console.say("Every chunk was decrypted and matches the signed hashes, so no excerpt can show anything else.")
     if result.views is not None:
         _print_views(result.views, checks.verdict.link_guests, console)
+
+
+def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging: Packaging, console: Console) -> None:
+    if packaging.problem == EMPTY_PAGE:
+        console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
+    elif packaging.problem is not None:
+        console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
+        console.say("  This is a problem of the packaging. It says nothing about the recording.")
+    elif not packaging.is_bundle:
+        console.say(f"NOT VALID: {packaging.file} is not a proof bundle, or its start is damaged.")
+        console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
+    elif packaging.is_excerpt and not request.excerpt:
+        console.say(f"NOT ACCEPTED: Excerpt. {packaging.file} holds only a part of a recording, and was not checked.")
+        console.say("  If you expect an excerpt, add --excerpt.")
+    else:
+        _print_verdict(request, result, console)
+        _print_packaging(request.name, packaging, console)
 
 
 def _to_json(result: VerifyResult) -> dict[str, object]:
@@ -190,7 +200,8 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
     checks = result.checks
     verdict = checks.verdict
     if not verdict.valid:
-        console.say(f"NOT VALID: {format_count(len(verdict.faults), 'fault')}")
+        subject = "Excerpt with " if result.packaging and result.packaging.is_excerpt else ""
+        console.say(f"NOT VALID: {subject}{format_count(len(verdict.faults), 'fault')}")
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
@@ -201,14 +212,11 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"NOT ACCEPTED: {failure}.")
     if checks.times.contradictions:
         console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
-    if verdict.deletion is not None:
-        console.say("DELETED: the recording was deleted. This verdict is about its signed records.")
-    elif not verdict.with_chunks:
-        console.say("RECORDS ONLY: the recording is not included. This verdict is about its signed records.")
+    _print_extent(checks, console)
     assert verdict.opening is not None
     for line in headline(request, verdict.opening.identity, is_trusted=checks.is_trusted, failure=None):
         console.say(line)
-    _print_session(verdict, console)
+    _print_session(checks, console)
     if verdict.policy is not None:
         console.say("  policy   signed by the owner before the first guest connected:")
         for sentence in describe_policy(verdict.policy):
@@ -227,7 +235,17 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"  not proven: {plain_statement(missing, subject)}")
 
 
-def _print_session(verdict: Verdict, console: Console) -> None:
+def _print_extent(checks: VerificationResult, console: Console) -> None:
+    if checks.excerpt is not None:
+        console.say(f"{checks.excerpt.headline}, unchanged.")
+    elif checks.verdict.deletion is not None:
+        console.say("DELETED: the recording was deleted. This verdict is about its signed records.")
+    elif not checks.verdict.with_chunks:
+        console.say("RECORDS ONLY: the recording is not included. This verdict is about its signed records.")
+
+
+def _print_session(checks: VerificationResult, console: Console) -> None:
+    verdict = checks.verdict
     opening, manifest = verdict.opening, verdict.manifest
     if opening is None or manifest is None:
         return
@@ -236,7 +254,10 @@ def _print_session(verdict: Verdict, console: Console) -> None:
     console.say(
         f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
     )
-    console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
+    if checks.excerpt is not None:
+        print_coverage(checks.excerpt, console)
+    else:
+        console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
     console.say(f"  root     {manifest.root.hex()}")
     for key in dict.fromkeys(guest.key for guest in manifest.participants):
         console.say(f"  guest    {key.hex()}, by {'link' if key in verdict.link_guests else 'node'}")
@@ -371,6 +392,11 @@ def define_verify(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
+    )
+    parser.add_argument(
+        "--excerpt",
+        action="store_true",
+        help="accept an excerpt, which otherwise exits with 1; this needs its passphrase or its recipient's keys",
     )
     parser.add_argument(
         "--with-keys",

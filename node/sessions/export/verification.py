@@ -15,6 +15,7 @@ from node.exits import CommandError
 from node.network_spec.membership import network_in
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import NEVER_CLOSED, AnchorLevel, anchored_level, anchoring_network, anchors_of
 from node.sessions.read_home import closed_session, open_for_reading
@@ -44,6 +45,7 @@ WORKERS: Final = 2
 _QUEUED: Final = 1024
 """How many chunks are handed to the threads at once. A waiting task is far larger than its chunk's record."""
 READ_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
+_EXCERPT_PROVEN: Final = "that the disclosed parts and their times are as they were signed during the recording"
 
 Progress = Callable[[int, int], None]
 """A progress callback: bytes checked, and bytes in total."""
@@ -65,6 +67,8 @@ class VerificationResult:
     times: TimeVerdict = field(default_factory=TimeVerdict)
     members: tuple[str, ...] = ()
     """The path of the file that was checked in each archive around the bundle, from the outside."""
+    excerpt: ExcerptCoverage | None = None
+    """The times that were proved, if the file is an excerpt."""
 
     @property
     def is_met(self) -> bool:
@@ -92,7 +96,8 @@ class VerificationResult:
     def proven(self) -> tuple[str, ...]:
         """The statements that the records, the chain and the timestamps prove."""
         chain = self.anchored.verdict
-        return self.verdict.proven + (chain.proven if chain else ()) + self.timestamps.proven
+        disclosed = (_EXCERPT_PROVEN,) if self.excerpt else ()
+        return disclosed + self.verdict.proven + (chain.proven if chain else ()) + self.timestamps.proven
 
     @property
     def not_proven(self) -> tuple[str, ...]:
@@ -101,7 +106,10 @@ class VerificationResult:
         settled = {NO_SIGNER} if self.is_trusted else set[str]()
         if chain is not None or self.timestamps.trusted:
             settled.add(NO_TIME)
-        rest = tuple(statement for statement in self.verdict.not_proven if statement not in settled)
+        statements = self.verdict.not_proven
+        if self.excerpt is not None:  # it has no sealed chunks, but more than the records
+            statements = self.excerpt.not_proven + replace(self.verdict, with_chunks=True).not_proven
+        rest = tuple(statement for statement in statements if statement not in settled)
         return rest + (chain.not_proven if chain else ()) + self.timestamps.not_proven
 
     def to_json(self) -> dict[str, object]:
@@ -137,11 +145,12 @@ class VerificationResult:
             "not_proven": self.not_proven,
             "required": self.required,
             "ok": self.is_good,
+            **({} if self.excerpt is None else {"excerpt": self.excerpt.to_json()}),
         }
 
 
 def verify_session_or_bundle(
-    of: SessionId | memoryview | Unpacked,
+    of: SessionId | memoryview | Unpacked | Verdict,
     local: LocalSessions,
     *,
     network: NetworkTerms | None = None,
@@ -152,7 +161,7 @@ def verify_session_or_bundle(
     timestamp_roots: Sequence[str] = (),
     progress: Progress = lambda _done, _total: None,
 ) -> VerificationResult:
-    """Verify a closed local session, the bytes of a bundle, or the result of unpacking one.
+    """Verify a closed local session, a bundle (as bytes or unpacked), or the times in the verdict on an excerpt.
 
     The anchors are verified against `network` (default: a known network), from its genesis, the `checkpoint` file or
     the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex or as its fingerprint.
@@ -160,13 +169,15 @@ def verify_session_or_bundle(
     record.timestamp_roots. Raises UnavailableError, CheckFailedError, UsageError.
     """
     roots = load_roots(timestamp_roots)
-    if isinstance(of, memoryview | Unpacked):
+    missing, warnings = "the bundle contains no anchors", list[str]()
+    if isinstance(of, Verdict):
+        verdict = of
+    elif isinstance(of, memoryview | Unpacked):
         file = Unpacked(of) if isinstance(of, memoryview) else of
         if file.problem is None:
             verdict = verify_bundle(file.data, check_in_parallel)
         else:
             verdict = Verdict((Fault("packaging", file.problem),))
-        missing, warnings = "the bundle contains no anchors", list[str]()
     else:
         verdict, missing, warnings = _verify_session(of, local, progress)
         if verdict.timestamps is not None:
