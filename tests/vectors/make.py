@@ -71,7 +71,7 @@ from tests.vectors.pairing import pairing_v1
 from tests.vectors.paying import storage_v1
 from tests.vectors.payroll import cashbook_v1, payroll_v1, payroll_v2
 from tests.vectors.snapped import checkpoint_v3, snapshot_v4
-from tests.vectors.spoken import kept_v1, spoken_v1, spoken_v2, vault_v2, vault_v3
+from tests.vectors.spoken import kept_v1, spoken_v1, spoken_v2, spoken_v3, vault_v2, vault_v3
 from tests.vectors.stored import FOLDER
 from tests.vectors.witnessed import witness_v1
 
@@ -420,6 +420,7 @@ MAKERS: Final[dict[str, Callable[[], dict[str, Any]]]] = {
     "catalog_v1": catalog_v1,
     "spoken_v1": spoken_v1,
     "spoken_v2": spoken_v2,
+    "spoken_v3": spoken_v3,
     "storage_v1": storage_v1,
     "vault_v2": vault_v2,
     "vault_v3": vault_v3,

@@ -116,6 +116,7 @@ SPOKEN: Final = (
     *(
         _replica(f"ReplicaVerdict {answer.name}", replicas.ReplicaReply(answer), replicas.reply(answer))
         for answer in replicas.OfferAnswer
+        if answer < replicas.OfferAnswer.EXCLUDED
     ),
     _replica(
         "ReceiptsTold", replicas.ReceiptsNotice((RECEIPT_SIGNED,)), replicas.encode_receipts_notice((RECEIPT_SIGNED,))
@@ -151,6 +152,18 @@ SPOKEN_LATER: Final = (
     ),
 )
 """Messages added in later versions, in order of introduction."""
+
+_LEASE: Final = replicas.LeaseNotice(
+    NodeId(OWNER.public), CHUNK, 1 << 33, 1_000, 17_520, is_reclaimed=False, is_request=True
+)
+SPOKEN_TENANCY: Final = (
+    *(
+        _replica(f"ReplicaReply {answer.name}", replicas.ReplicaReply(answer), replicas.reply(answer))
+        for answer in replicas.OfferAnswer
+        if answer >= replicas.OfferAnswer.EXCLUDED
+    ),
+    _replica("LeaseNotice", _LEASE, replicas.encode_lease_notice(_LEASE)),
+)
 
 
 def _custody() -> Custody:
@@ -240,6 +253,11 @@ def spoken_v1() -> dict[str, Any]:
 def spoken_v2() -> dict[str, Any]:
     """Return the wire messages added after version 1."""
     return {"origin": "A challenge of kind 9, drawn by a nonce, made by spoken.py.", "entries": entries(SPOKEN_LATER)}
+
+
+def spoken_v3() -> dict[str, Any]:
+    """Return the reasons for denying an owner space, and the lease notice."""
+    return {"origin": "A challenge of kind 9, drawn by a nonce, made by spoken.py.", "entries": entries(SPOKEN_TENANCY)}
 
 
 def kept_v1() -> dict[str, Any]:

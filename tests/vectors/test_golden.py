@@ -76,7 +76,12 @@ def test_every_record_class_has_a_vector() -> None:
 
 SPOKEN_AND_KEPT = [
     pytest.param(entry, stored, id=entry.name)
-    for entries, name in ((spoken.SPOKEN, "spoken_v1"), (spoken.SPOKEN_LATER, "spoken_v2"), (spoken.KEPT, "kept_v1"))
+    for entries, name in (
+        (spoken.SPOKEN, "spoken_v1"),
+        (spoken.SPOKEN_LATER, "spoken_v2"),
+        (spoken.SPOKEN_TENANCY, "spoken_v3"),
+        (spoken.KEPT, "kept_v1"),
+    )
     for entry, stored in zip(entries, vector(name)["entries"], strict=True)
 ]
 
