@@ -257,7 +257,7 @@ def spoken_v2() -> dict[str, Any]:
 
 def spoken_v3() -> dict[str, Any]:
     """Return the reasons for denying an owner space, and the lease notice."""
-    return {"origin": "A challenge of kind 9, drawn by a nonce, made by spoken.py.", "entries": entries(SPOKEN_TENANCY)}
+    return {"origin": "Answers 10 to 12 and a frame of kind 20, made by spoken.py.", "entries": entries(SPOKEN_TENANCY)}
 
 
 def kept_v1() -> dict[str, Any]:
