@@ -25,6 +25,11 @@ def options_of(file: Path) -> dict[str, int]:
     return differences(params_of(load(file)[1].genesis), MAINNET)
 
 
+def copies_of(file: Path) -> int:
+    """Return the copies of each chunk that a network file requires. Raise UsageError or UnavailableError."""
+    return load(file)[1].storage_terms.copies
+
+
 def version_options_of(file: Path) -> dict[str, int]:
     """Return the options that select a network file's version of the rules. Raise UsageError or UnavailableError."""
     terms = load(file)[1]

@@ -41,7 +41,6 @@ from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
 from node.exits import UsageError
 from node.files.input_files import read_input
-from node.network_spec.membership import load
 from node.network_spec.parameters import DEFAULT_RULES, NAMES, PARAMETERS, differences, fitted, resolve
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
@@ -234,7 +233,7 @@ def read(path: Path) -> NetworkDescription:
     network = NetworkDescription(**table | {"network": file and str(path.parent / file)})
     network = _with_parameters(network, settings, path)
     if file and "replicas" not in table:
-        network = replace(network, replicas=load(Path(network.network))[1].storage_terms.copies)
+        network = replace(network, replicas=network_rules.copies_of(Path(network.network)))
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:

@@ -21,8 +21,8 @@ from node.payouts.stages import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions
 from node.sessions.keys import key_calls as keys
-from node.sessions.owners import calls as owners
 from node.sharing import calls as sharing
+from node.volunteering import calls as owners
 
 
 def _declared_in(module: ModuleType) -> tuple[DaemonCall[Any, Any], ...]:

@@ -31,7 +31,7 @@ from node.overlay.machine import Command, Machine
 from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy, Stored, WithdrawChunk
 from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits
 from node.overlay.replicas.register import ERAS_KEPT
-from node.overlay.tenancy.reclaim import ReplicaReclaimed
+from node.overlay.replicas.tenancy.reclaim import ReplicaReclaimed
 
 DAY_MS: Final = 24 * HOUR_MS
 MONTH_DAYS: Final = 30

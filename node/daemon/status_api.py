@@ -43,12 +43,12 @@ from node.sessions.calls import (
 )
 from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, anchored_session_json
 from node.sessions.open_home import OpenHome
-from node.sessions.owners.api import handover_status, refusal_status
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
+from node.volunteering.api import handover_status, refusal_status
 
 if TYPE_CHECKING:
     from node.chain.jsonrpc.server import RpcServer

@@ -5,7 +5,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
 from node.network_spec.calls import FinalityStatus
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
-from node.sessions.owners.calls import ReplicaHandover
+from node.volunteering.calls import ReplicaHandover
 
 
 class ChainStatus(TypedDict):

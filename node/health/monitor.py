@@ -48,12 +48,12 @@ from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.payouts.payrolls.due_file import describe_due
 from node.sessions import summaries
-from node.sessions.owners.explanations import describe_refusals
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
 from node.updates.status import updates
+from node.volunteering.explanations import describe_refusals
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
 

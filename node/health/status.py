@@ -45,8 +45,6 @@ from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion, deletion_of, due_sessions, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
-from node.sessions.owners.calls import ReplicaHandover
-from node.sessions.owners.usage import owners_on_disk
 from node.sessions.protection import KnownBackups, ProtectionTotals
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import all_summary_rows, sessions_in
@@ -62,6 +60,8 @@ from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
 from node.upkeep.problems import upkeep_problems
+from node.volunteering.calls import ReplicaHandover
+from node.volunteering.usage import owners_on_disk
 from pipeline.clock import wall_ms
 
 OVERDUE_MAX: Final = 200

@@ -33,11 +33,11 @@ from node.network_spec.stage_revisions import describe_spans
 from node.payouts.payrolls.due_file import describe_all_due
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
-from node.sessions.owners.explanations import describe_handover, describe_refusals
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
 from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.compaction import should_compact
+from node.volunteering.explanations import describe_handover, describe_refusals
 
 LOW_BYTES: Final = 1_000_000_000
 NO_NETWORK: Final = "none joined yet: `lucid-node network join FILE` joins one"

@@ -11,10 +11,10 @@ from node.exits import DONE
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
 from node.known_nodes import find_node
-from node.sessions.owners.calls import OwnerRow
-from node.sessions.owners.explanations import describe_handover
-from node.sessions.owners.limits import limit_owner, parse_limit
-from node.sessions.owners.usage import list_owners
+from node.volunteering.calls import OwnerRow
+from node.volunteering.explanations import describe_handover
+from node.volunteering.limits import limit_owner, parse_limit
+from node.volunteering.usage import list_owners
 
 _HANDED_OVER: Final = "are deleted only after other members have taken them over. The node need not be restarted."
 

@@ -19,7 +19,6 @@ from node.network_spec.calls import VoteHandover
 from node.network_spec.membership import load
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.runtime.supervisor import SupervisedTasks
-from node.sessions.owners.api import OwnersApi
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.rendezvous import Rendezvous
@@ -28,6 +27,7 @@ from node.tor.onion import Onion
 from node.tor.rotation import RotatingOnion
 from node.tor.transport import multiaddr
 from node.transport_setup import onion_since
+from node.volunteering.api import OwnersApi
 from node.web.process import WebProcess
 
 CONTACTS_INTERVAL_MS: Final = 5_000

@@ -24,9 +24,9 @@ from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.tenancy.excess import Excess, HandoverState
+from node.overlay.replicas.tenancy.reclaim import Reclaimer
 from node.overlay.rows import RowCursor
-from node.overlay.tenancy.excess import Excess, HandoverState
-from node.overlay.tenancy.reclaim import Reclaimer
 
 ENOUGH: Final = 2
 """The number of other holders required to release a replica even when the disk is full."""

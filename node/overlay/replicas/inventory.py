@@ -20,8 +20,8 @@ from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.tenancy.allowances import SharedAllowance
 from node.overlay.rows import RowKey, walk
-from node.overlay.tenancy.allowances import SharedAllowance
 
 
 class Moves(NamedTuple):

@@ -20,7 +20,7 @@ from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.tenancy.leases import Leases
+from node.overlay.replicas.tenancy.leases import Leases
 
 
 class Repairs:

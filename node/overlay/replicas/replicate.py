@@ -68,10 +68,10 @@ from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.self_check import SELF_CHECK, SelfCheck
 from node.overlay.replicas.sweep import SWEEP, Sweep
+from node.overlay.replicas.tenancy.leases import Leases
+from node.overlay.replicas.tenancy.reclaim import Reclaimer
 from node.overlay.replicas.withdrawal import Withdrawals
 from node.overlay.rows import RowAccess, RowKey, TransientRows, walk
-from node.overlay.tenancy.leases import Leases
-from node.overlay.tenancy.reclaim import Reclaimer
 
 if TYPE_CHECKING:
     from random import Random

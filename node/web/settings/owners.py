@@ -9,8 +9,8 @@ from fastapi.responses import Response
 from consensus.ids import NodeId
 from node import value_parsers
 from node.exits import UsageError
-from node.sessions.owners.limits import limit_owner, parse_limit
-from node.sessions.owners.usage import list_owners
+from node.volunteering.limits import limit_owner, parse_limit
+from node.volunteering.usage import list_owners
 from node.web.auth import OPERATOR, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on

@@ -10,9 +10,9 @@ from consensus.ids import Digest, NodeId
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.tenancy.allowances import OwnerAllowances, SpaceRequest
+from node.overlay.replicas.tenancy.excess import HandoverState
 from node.overlay.rows import TransientRows
-from node.overlay.tenancy.allowances import OwnerAllowances, SpaceRequest
-from node.overlay.tenancy.excess import HandoverState
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
 from tests.node.overlay.test_eviction import min_replicas, set_quota
 from tests.node.overlay.test_exclusion import announce, club

@@ -11,9 +11,9 @@ from node.daemon.storage_policy import storage_policy
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.overlay.replica_protocol.replica_frames import SPACE_REFUSALS
-from node.overlay.tenancy.excess import HandoverState
-from node.sessions.owners.explanations import describe_handover, describe_refusals
-from node.sessions.owners.limits import limit_owner, owner_limits
+from node.overlay.replicas.tenancy.excess import HandoverState
+from node.volunteering.explanations import describe_handover, describe_refusals
+from node.volunteering.limits import limit_owner, owner_limits
 from tests.node.overlay.replica_world import node_id
 from tests.system.homes import typed, typed_here
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from node.console import size
 from node.home.peer_names import ID_DIGITS
-from node.sessions.owners.calls import ReplicaHandover
+from node.volunteering.calls import ReplicaHandover
 
 _NAMED: Final = 3
 _HANDOVER: Final = {

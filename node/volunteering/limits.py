@@ -10,7 +10,7 @@ from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
-from node.sessions.owners.calls import OWNERS
+from node.volunteering.calls import OWNERS
 from node.wallet.passphrases import public_node_id
 
 

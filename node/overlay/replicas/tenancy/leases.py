@@ -21,8 +21,15 @@ from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, read_held
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.tenancy.lease_rows import (
+    LEASE,
+    OWN_RENEWAL,
+    PRESENT,
+    LeaseRecord,
+    read_lease,
+    read_own_renewal,
+)
 from node.overlay.rows import RowCursor, walk
-from node.overlay.tenancy.lease_rows import LEASE, OWN_RENEWAL, PRESENT, LeaseRecord, read_lease, read_own_renewal
 
 SAMPLE_SIZE: Final = 1024
 """Held replicas that are examined in one epoch."""
