@@ -80,13 +80,13 @@ class ExcerptPlan(ExcerptCoverage):
 def plan_excerpt(recording: Recording, manifest: Manifest, selection: ExcerptSelection) -> ExcerptPlan:
     """Choose the bytes to disclose. The same selection always gives the same plan. Blocks; raises CommandError."""
     if Stream.AUDIT not in recording.opening.streams:
-        raise _impossible("it was recorded from a file or a pipe")
+        raise _impossible("the session was recorded from a file or a pipe")
     try:
         return _plan(recording, manifest, selection)
     except DamagedChunkError as error:
         raise CheckFailedError(f"{error}; nothing was exported") from error
     except (MalformedError, MalformedVideoError) as error:
-        raise _impossible(f"its format does not prove the times of its frames ({error})") from error
+        raise _impossible(f"the recording's format does not prove its times ({error})") from error
 
 
 def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection) -> ExcerptPlan:
@@ -155,7 +155,7 @@ def _records_shown(opening: Opening, manifest: Manifest) -> RecordsShown:
 def _too_short(video: StreamCuts, span: Span, origin: int) -> CommandError:
     nearest = video.nearest(origin + span[0], origin + span[1])
     if nearest is None:
-        return _impossible(f"no hash of its picture near {format_spans([span])} was signed while recording")
+        return _impossible(f"no signed hash covers the picture near {format_spans([span])}, or its header")
     start, end = clock((nearest[0] - origin) // 1000), clock(-((origin - nearest[1]) // 1000))
     return UsageError(
         f"nothing is left of {format_spans([span])} after rounding inwards to the places where this recording can be "
@@ -168,6 +168,6 @@ def _too_short(video: StreamCuts, span: Span, origin: int) -> CommandError:
 
 def _impossible(cause: str) -> UnavailableError:
     return UnavailableError(
-        f"no excerpt of this session can be proved, because {cause}: export all of it, or extract a clip without proof",
+        f"this excerpt cannot be proved, because {cause}: export the whole session, or extract a clip without proof",
         ErrorId.EXCERPT_IMPOSSIBLE,
     )

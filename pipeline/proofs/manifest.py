@@ -232,7 +232,8 @@ def order(chunks: Sequence[Chunk]) -> tuple[Chunk, ...]:
 
 def first_frame_time(opening: Opening, chunks: Sequence[Chunk]) -> Millis:
     """Return the time of position 0:00: that of the first picture or sound, or of the opening if there is neither."""
-    return min((chunk.first for chunk in chunks if chunk.stream is not Stream.AUDIT), default=opening.started)
+    dated = (chunk for chunk in chunks if chunk.plain)  # an empty chunk has the time 0
+    return min((chunk.first for chunk in dated if chunk.stream is not Stream.AUDIT), default=opening.started)
 
 
 def public_reason(failure: Exception | str) -> str:
