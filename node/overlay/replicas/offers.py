@@ -35,6 +35,7 @@ from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import span
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.tenancy.allowances import OwnerAllowances, SpaceRequest
+from node.overlay.replicas.tenancy.corrupt_senders import CorruptSenders
 from node.overlay.replicas.tenancy.reclaim import Reclaimer
 
 LEAST_SHARE: Final = 4
@@ -109,6 +110,7 @@ class OfferHandler:
         self._has_room = has_room
         self._reclaimer = reclaimer
         self.allowances = OwnerAllowances(custodies.rows, register)
+        self.corrupt_senders = CorruptSenders(limits)
         self.most = limits.quota_bytes
         """The current limit on bytes held for others. It never exceeds the quota."""
         self._transfers: dict[Digest, Transfer] = {}
@@ -237,7 +239,7 @@ class OfferHandler:
             return OfferAnswer.YES if (under_way.leader, under_way.j) == (peer, j) else OfferAnswer.BUSY
         if self._custodies.rows.get(HOLDINGS, ("held", deposit.roots[j])) is not None:
             return OfferAnswer.BUSY  # both would share a file, so releasing one would delete the other
-        if deposit.chunk in self._custodies.removals:
+        if deposit.chunk in self._custodies.removals or self.corrupt_senders.is_paused(peer, deposit):
             return OfferAnswer.BUSY
         if not register.takes(self._me, deposit, j) or not register.permits(deposit.owner, self._me):
             return OfferAnswer.NOT_PLACED
@@ -304,9 +306,11 @@ class OfferHandler:
         transfer = self._transfers.pop(chunk)
         actions: list[Action] = [*self._custodies.rows.put(TABLE, ("in", chunk), None)]
         if (order.root, order.size) == (transfer.deposit.roots[transfer.j], transfer.deposit.size):
+            self.corrupt_senders.on_intact(transfer.leader)
             return actions, transfer
         actions += self._notify_failure(transfer)
         if order.root is not None:
+            self.corrupt_senders.on_corrupt(transfer.leader, chunk)
             actions.append(Noted(Discard(chunk, order.root)))
             actions.append(Noted(Rejected(transfer.leader, "a replica that does not match its owner's commitment")))
         return actions, None

@@ -213,6 +213,7 @@ class Replicator:
         self._placing.new_epoch(self._slot())
         self._frames.clear()
         self._watch.new_epoch()
+        self._taking.corrupt_senders.new_epoch()
         actions = self.withdrawals.remind() if epoch % self._limits.sync_hours == 0 else []
         if self._custodies:
             delay = self._rng.randrange(self._limits.jitter_ms + 1)

@@ -22,6 +22,7 @@ from node.overlay.replica_protocol.host_messages import (
     WithdrawChunk,
 )
 from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.tenancy.corrupt_senders import PAUSES_REPAIRS, CorruptSenders
 from node.overlay.rows import walk
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
 from tests.node.overlay.test_sweep import copies, counted
@@ -240,6 +241,40 @@ def test_corrupt_holder_that_a_club_cannot_replace_costs_two_downloads_a_day():
     liar = node_id(1)
     downloads = run_audits(world, 48, lambda node: DownloadOutcome.CORRUPT if node == liar else DownloadOutcome.INTACT)
     assert 0 < max(count for (_, node), count in downloads.items() if node == liar) <= 2 * CONCLUSIVE + 2 * 2
+
+
+@pytest.mark.parametrize("has_pauses", [True, False])
+def test_corrupt_repairs_cost_a_candidate_few_downloads_and_resume_when_intact(has_pauses, monkeypatch):
+    if not has_pauses:
+        monkeypatch.setattr(CorruptSenders, "is_paused", lambda *_: False)
+    world, _ = filled(3, count=0)
+    sender, candidate = world.sites[node_id(1)], world.sites[node_id(2)]
+    world.kill(candidate.node)
+    chunks = [world.place(OWNER, b"chunk %02d" % number) for number in range(20)]
+    run(world, 1)
+    world.kill(OWNER)
+    sender.bytes_of = lambda *_: b"corrupt!"
+    world.restart(candidate.node)
+    run(world, 48)
+    candidate.events.clear()
+    run(world, world.limits.era_hours)
+    assert (0 < len(candidate.events_of(Fetch)) < PAUSES_REPAIRS + FAST.incoming_peer_max) == has_pauses
+    del sender.bytes_of
+    run(world, world.limits.era_hours + 1)
+    assert copies(world, chunks) == {2}
+
+
+def test_damaged_chunks_do_not_delay_the_owners_other_chunks():
+    world, _ = filled(4, count=0)
+    own = world.sites[OWNER].own
+    for number in range(2 * PAUSES_REPAIRS):
+        damaged = world.place(OWNER, b"chunk %d" % number)
+        own[damaged] = (b"damaged", own[damaged][1])
+    run(world, 10)
+    assert len(events(world, Fetch)) <= 3 * 2 * len(own)
+    intact = world.place(OWNER, b"intact")
+    world.run(0.5)
+    assert copies(world, [intact]) == {3}
 
 
 def test_audits_of_honest_holders_keep_to_the_budget():
