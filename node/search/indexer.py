@@ -36,6 +36,7 @@ from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.child import Child, child
 from pipeline.programs import enter, python_command
+from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.clips import failure_reason
@@ -263,8 +264,7 @@ class SearchIndexer:
                 self._home.search.remove(session)
                 self._create_directory(session)
                 writer = _SessionWriter(self._files, session)
-            media = [chunk.first for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
-            zero = min(media, default=recording.opening.started)
+            zero = first_frame_time(recording.opening, recording.chunks)
             writer.summary = replace(writer.summary, zero=zero)
             if not writer.summary.has_events:
                 has_trail = any(chunk.stream is Stream.AUDIT for chunk in recording.chunks)
