@@ -9,6 +9,7 @@ from babel.messages.extract import DEFAULT_KEYWORDS, extract_from_file
 from babel.messages.pofile import read_po, write_po
 
 from node.jobs import options
+from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
 from node.web.rendering import HERE
 from pipeline.proofs.rights import Right
@@ -48,6 +49,8 @@ def extract() -> Catalog:
     for right in Right:
         for text in (right.label, right.action):
             template.add(text, locations=[("rights.py", None)])
+    for text in LIMIT_TEXTS.values():
+        template.add(text, locations=[("excerpt_plan.py", None)])
     return template
 
 

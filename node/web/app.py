@@ -81,6 +81,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.state.has_onion = has_onion
     app.state.diagnoses = Diagnoses(home)
     app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder
+    app.state.exporting = trio.Lock()  # deriving a key from a passphrase needs much memory
     app.state.changes = ChangeFeed(app.state.ask)
     app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)

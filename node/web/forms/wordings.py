@@ -80,6 +80,17 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ErrorId.INVITATION_INVALID: ("invitation", _("This is not a complete link or invitation. Copy all of it again.")),
     ErrorId.NETWORK_MISSING: ("invitation", _("Paste an invitation, or choose a network file.")),
     ErrorId.DURATION_INVALID: ("lasts longest", _("Enter a duration such as 90m, 12h or 30d.")),
+    # Excerpts
+    ErrorId.EXCERPT_BEYOND_END: ("", _("A span starts after the end of the recording, which lasts {length}.")),
+    ErrorId.EXCERPT_ALL_WITHHELD: ("withhold", _("This leaves out everything. Include more, or leave out less.")),
+    ErrorId.EXCERPT_TOO_SHORT: (
+        "",
+        _("Nothing is left of a span after rounding inwards. The nearest usable span is {start}-{end}."),
+    ),
+    ErrorId.EXCERPT_IMPOSSIBLE: (
+        "",
+        _("The signed records of this session cannot prove this excerpt. You can export the whole recording."),
+    ),
     # Payouts
     ErrorId.TRON_ADDRESS_INVALID: ("to", _("This is not a TRON address. Copy it again.")),
     ErrorId.ADDRESS_CHECKSUM: ("to", _("This address contains a typo: its checksum is wrong. Copy it again.")),

@@ -50,6 +50,7 @@ _SENTENCES: Final = {
     "delete": (_("{who} deleted {session}"), _("delete {session}")),
     "export": (_("{who} exported {session}"), _("export {session}")),
     "export playable file": (_("{who} exported {session} for an auditor"), _("export {session} for an auditor")),
+    "export excerpt": (_("{who} exported an excerpt of {session}"), _("export an excerpt of {session}")),
     "export proof page": (_("{who} exported the proof of {session}"), _("export the proof of {session}")),
     "create proof link": (
         _("{who} created a link to the proof of {session}"),

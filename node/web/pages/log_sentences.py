@@ -133,6 +133,8 @@ def _remarks(entry: AdminEntry, localizer: Localizer) -> Iterator[str]:
         yield _("The name was “{name}”.", name=details["name"])
     if "reason" in details:
         yield _("Reason: {reason}", reason=details["reason"])
+    if "disclosed" in details:
+        yield _("Disclosed: {spans}", spans=details["disclosed"].replace(" to ", "–"))
     if paths := re.findall(r"(?:^| )([a-z]+\.[a-z0-9_]+)(?==| |$)", details.get("changed", "")):
         yield _("Settings: {names}", names="; ".join(_(label_of(path)) for path in paths))
     if "status" in details:

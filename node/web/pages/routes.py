@@ -34,6 +34,7 @@ from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.chosen import router as chosen_sessions
 from node.web.session_pages.deleting import router as deleting
+from node.web.session_pages.excerpts import router as excerpts
 from node.web.session_pages.exporting import router as exporting
 from node.web.session_pages.search import router as searching
 from node.web.session_pages.session import router as one_session
@@ -45,7 +46,7 @@ from node.web.settings.routes import router as settings
 router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
-for _part in (library, one_session, chosen_sessions, thumbnails):
+for _part in (library, one_session, chosen_sessions, thumbnails, excerpts):
     router.include_router(_part)
 router.include_router(access)
 router.include_router(payout_requests)

@@ -30,6 +30,7 @@ from node.sessions.read_home import open_for_reading, records_of, resolve_sessio
 from node.sessions.records import SessionRecords
 from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
+from node.web.playback.excerpt_preview import ExcerptPreview
 from node.web.playback.timeline import Span, VideoPeriod, idle_spans, screen_changes
 from node.web.playback.trail import AuditTrail
 from pipeline.proofs.manifest import GapNote, first_frame_time
@@ -112,6 +113,8 @@ class PlayableRecording:
         self.part = part
         self.video = recording.opening.streams[0]
         """The video stream, or the raw stream of a session without video."""
+        self.excerpt: ExcerptPreview | None = None
+        """The latest preview. It leaves memory together with its recording."""
         self._movie: SeekableMovie | None = None
         self._period: VideoPeriod | None = None
         self._tiles: TileFeed | None = None

@@ -1,7 +1,7 @@
 """The player: the video, which is served by byte range and decrypted on demand, and the parts around it."""
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from html import escape
 from typing import Annotated, Final, Literal
 
@@ -21,6 +21,7 @@ from node.web.playback.timeline import HEIGHT, WIDTH
 from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import localizer_of, page
 from node.web.request_log import logs, viewed_session
+from pipeline.video.playback import SeekableMovie
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20
@@ -30,7 +31,7 @@ PIECE_BYTES: Final = 256 << 10
 GAPS_SHOWN: Final = 10
 SCREEN_COLOUR: Final = "#4d8fd6"
 """The colour of the screen's activity in light and dark mode: an image cannot use the page's colours."""
-_LOGS_VIEWING: Final = logs("watch", once_per=viewed_session)
+LOGS_VIEWING: Final = logs("watch", once_per=viewed_session)
 
 Second = Annotated[float, Query(ge=0, le=1e9)]
 First = Annotated[int | None, Query(ge=0)]
@@ -93,6 +94,11 @@ def _timeline_values(watched: PlayableRecording, localizer: Localizer) -> dict[s
     }
 
 
+def marked_spans(fields: Mapping[str, str]) -> dict[str, str]:
+    """Return the spans of an excerpt, as they are written in a form or an address."""
+    return {name: fields.get(name, "") for name in ("include", "withhold")}
+
+
 async def player_values(
     request: Request, ask: DaemonClient, session: str, wanted: TrailFilter, first: int | None, second: float
 ) -> dict[str, object]:
@@ -105,12 +111,13 @@ async def player_values(
     values = await trio.to_thread.run_sync(_trail_values, watched, localizer, wanted, first, second)
     values |= await trio.to_thread.run_sync(_timeline_values, watched, localizer)
     values |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
+    values["marked"] = marked_spans(request.query_params)
     gaps = watched.gaps()
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     return values | {"part": watched.part, "sealed": sealed, "gaps": gaps[:GAPS_SHOWN], "gap_count": len(gaps)}
 
 
-@router.get("/{session}/trail", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/trail", dependencies=[LOGS_VIEWING])
 async def trail_page(
     request: Request, session: str, wanted: Filter, first: First = None, t: Second = 0, part: str = ""
 ) -> Response:
@@ -120,7 +127,7 @@ async def trail_page(
     return page(request, "trail.html", values)
 
 
-@router.get("/{session}/gaps.vtt", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/gaps.vtt", dependencies=[LOGS_VIEWING])
 async def gap_captions(request: Request, session: str, part: str = "") -> Response:
     """Serve the gaps as captions, which a browser also shows in full screen and without JavaScript."""
     watched = await open_indexed(request, session, part)
@@ -143,7 +150,7 @@ def _timestamp(second: float) -> str:
     return f"{minutes // 60:02}:{minutes % 60:02}:{ms / 1000:06.3f}"
 
 
-@router.get("/{session}/activity.svg", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/activity.svg", dependencies=[LOGS_VIEWING])
 async def screen_activity(request: Request, session: str, part: str = "") -> Response:
     """Serve the timeline's chart of changes on the screen. It needs the video's index, which the page does not."""
     watched = await open_indexed(request, session, part)
@@ -155,14 +162,14 @@ async def screen_activity(request: Request, session: str, part: str = "") -> Res
     return Response(chart, media_type="image/svg+xml")
 
 
-@router.get("/{session}/idle.json", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/idle.json", dependencies=[LOGS_VIEWING])
 async def idle_time(request: Request, session: str, part: str = "") -> Response:
     """Serve the stretches that the player may skip, as pairs of seconds."""
     watched = await open_indexed(request, session, part)
     return JSONResponse(await trio.to_thread.run_sync(watched.idle))
 
 
-@router.get("/{session}/thumbnails.jpg", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/thumbnails.jpg", dependencies=[LOGS_VIEWING])
 async def thumbnail(
     request: Request, session: str, step: Annotated[int | None, Query(ge=0, lt=THUMBNAIL_STEPS)] = None, part: str = ""
 ) -> Response:
@@ -172,10 +179,14 @@ async def thumbnail(
     return Response(picture, media_type="image/jpeg")
 
 
-@router.get("/{session}/video.mp4", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/video.mp4", dependencies=[LOGS_VIEWING])
 async def video(request: Request, session: str, part: str = "") -> Response:
-    """Serve the video, or a single byte range of it (RFC 9110, §14)."""
-    movie = (await open_indexed(request, session, part)).movie()
+    """Serve the video."""
+    return movie_response(request, (await open_indexed(request, session, part)).movie())
+
+
+def movie_response(request: Request, movie: SeekableMovie) -> Response:
+    """Stream a movie, or a single byte range of it (RFC 9110, §14)."""
     size = movie.size
     asked = re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
     headers = {"accept-ranges": "bytes", "cache-control": "no-store"}
@@ -194,7 +205,7 @@ async def video(request: Request, session: str, part: str = "") -> Response:
     return StreamingResponse(parts, status, headers, "video/mp4")
 
 
-@router.get("/{session}/tiles", dependencies=[_LOGS_VIEWING])
+@router.get("/{session}/tiles", dependencies=[LOGS_VIEWING])
 async def tiles(
     request: Request,
     session: str,

@@ -58,6 +58,10 @@ class VideoPeriod:
             covered[left:right] = b"\1" * (right - left)
         return [(run.start(), len(run[0])) for run in re.finditer(b"\1+", covered)]
 
+    def position_spans(self, positions: Iterable[Span]) -> list[Span]:
+        """Return `spans` for positions in the video, in ms."""
+        return self.spans((self.origin + first, self.origin + last) for first, last in positions)
+
     def outline(self, amounts: Mapping[int, int]) -> str:
         """Return the SVG path of a bar chart of amounts by second. Its scale is a square root, so small ones show."""
         buckets = [0] * WIDTH

@@ -1,6 +1,6 @@
 """The page that offers sessions for an auditor or as videos. Several sessions come in one ZIP file."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
@@ -74,25 +74,36 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
 )
 async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: Chosen, sent: Form) -> Response:
     """Stream the auditor's file that plays the recording once its passphrase is entered."""
-    phrase = validate_new_passphrase(sent["passphrase"], sent["again"]).decode()
-    await check_totp_if_remote(request)
-    # The daemon refuses the vault's passphrase, which would otherwise allow guessing it quickly.
-    request.app.state.attempts.take(f"export {request.state.visitor.name}")
+    phrase = (await auditor_passphrase(request, sent)).decode()
     files = [await ask.run_in_thread(_playable_file, title, phrase, bool(sent["remarks"])) for title in chosen.titles]
-    return _download(request, files, Scope.WATCH)
+    return download(request, files, Scope.WATCH)
+
+
+async def auditor_passphrase(request: Request, sent: Mapping[str, str]) -> bytes:
+    """Return a form's new passphrase, after checking its TOTP code and the rate of exports. Raises CommandError."""
+    phrase = validate_new_passphrase(sent["passphrase"], sent["again"])
+    await check_totp_if_remote(request)
+    # An export refuses the vault's passphrase, which would otherwise allow guessing it quickly.
+    request.app.state.attempts.take(f"export {request.state.visitor.name}")
+    return phrase
 
 
 def _playable_file(home: Home, title: SessionTitle, phrase: str, with_remarks: bool) -> _File:
-    """Return the page that plays a session or, if the recording is too large to embed, a ZIP file with both."""
+    """Return the file that plays a whole session."""
     signed = ask_daemon(home.path, HAND_OVER, HandOverArguments(session=title.session, passphrase=phrase))
     handover = bytes.fromhex(signed["handover"])
     prepared = prepare_bundle(home, title.session, with_chunks=True)
     prepared.check_chunks()  # a response that has started cannot report an error
     remarks = _remarks(home, title, session_secret(home, prepared.session)) if with_remarks else None
     stem = _stem(title, with_title=with_remarks)
-    if fits_in_page(prepared.size(handover)):
-        return _File(f"{stem}.html", stream_page_with(prepared.parts(handover), remarks))
-    return _File(f"{stem}.zip", zip_with_page(stem, prepared.parts(handover), remarks))
+    return auditor_file(stem, prepared.parts(handover), prepared.size(handover), remarks)
+
+
+def auditor_file(stem: str, parts: Iterable[bytes], size: int, remarks: Remarks | None = None) -> _File:
+    """Return the page with a bundle in it or, if the bundle is too large to embed, a ZIP file with both."""
+    if fits_in_page(size):
+        return _File(f"{stem}.html", stream_page_with(parts, remarks))
+    return _File(f"{stem}.zip", zip_with_page(stem, parts, remarks))
 
 
 @router.get("/sessions/{wanted}/export/proof", dependencies=[logs("export proof page")])
@@ -106,7 +117,7 @@ async def export_proof_page(request: Request, ask: DaemonClientDep, chosen: Chos
         return _File(f"{_stem(title, with_title=with_remarks)}.html", stream_page_with(parts, included))
 
     files = [await ask.run_in_thread(proof_page, title) for title in chosen.titles]
-    return _download(request, files, Scope.READ_PROOFS)
+    return download(request, files, Scope.READ_PROOFS)
 
 
 @router.get("/sessions/{wanted}/video.mp4", dependencies=[needs(Scope.WATCH), logs("export")])
@@ -126,7 +137,7 @@ async def export_video(request: Request, ask: DaemonClientDep, chosen: Chosen) -
     for session in chosen.ids:  # a response that has started cannot report an error
         await ask.run_in_thread(lambda _home, name: recordings.open(name), session)
     files = [_File(f"{_stem(title, with_title=True)}.mp4", parts(title.session)) for title in chosen.titles]
-    return _download(request, files, Scope.WATCH)
+    return download(request, files, Scope.WATCH)
 
 
 def _remarks(home: Home, title: SessionTitle, secret: bytes | None, *, with_bookmarks: bool = True) -> Remarks:
@@ -139,7 +150,8 @@ def _stem(title: SessionTitle, *, with_title: bool) -> str:
     return export_name(title.description.started or 0, title.title if with_title else "")
 
 
-def _download(request: Request, files: list[_File], scope: Scope) -> Response:
+def download(request: Request, files: list[_File], scope: Scope) -> Response:
+    """Stream one file, or several in a ZIP file, for as long as the client has a scope."""
     name, parts = files[0]
     if len(files) > 1:
         name, parts = export_name(wall_ms(), extension=".zip"), stream_zip(_with_distinct_names(files))

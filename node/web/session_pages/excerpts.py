@@ -1,0 +1,156 @@
+"""The preview and the download of an excerpt. No route here can fall back to the whole recording."""
+
+import re
+from collections.abc import Mapping
+from typing import Annotated, Final
+from urllib.parse import quote, urlencode
+
+import trio
+from fastapi import APIRouter, Query, Request
+from fastapi.responses import Response
+
+from node.exits import UsageError
+from node.home.data_directory import Home
+from node.proofs.bundles import prepare_bundle
+from node.proofs.excerpt_export import build_excerpt
+from node.proofs.excerpt_plan import LIMIT_TEXTS
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.sessions.export.coverage import Span, format_spans
+from node.sessions.export.file_names import export_name
+from node.sessions.read_home import closed_session, open_for_reading
+from node.value_parsers import InvalidValueError
+from node.wallet.passphrases import refuse_vault_passphrase
+from node.web.accounts import Scope
+from node.web.auth import OPERATOR, Form, may_be_remote, needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.errors import forms_on
+from node.web.forms.refusals import field_error, refusals_of
+from node.web.forms.state import RefusedForm
+from node.web.pages.i18n import translatable
+from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
+from node.web.playback.recordings import Recordings, TileFeed
+from node.web.playback.routes import LOGS_VIEWING, PIECE_BYTES, First, marked_spans, movie_response
+from node.web.playback.timeline import HEIGHT, WIDTH
+from node.web.playback.trail import TrailFilter
+from node.web.proofs import bundle_warnings
+from node.web.rendering import localizer_of, page
+from node.web.request_log import add_log_details, logs
+from node.web.session_pages.descriptions import titles_if_readable
+from node.web.session_pages.exporting import auditor_file, auditor_passphrase, download
+from pipeline.proofs.fingerprint import fingerprint
+from pipeline.stream import Stream
+
+router: Final = APIRouter(dependencies=[*OPERATOR, needs(Scope.WATCH), needs(Scope.READ_PROOFS)])
+
+
+def _preview_page(request: Request, sent: Mapping[str, str]) -> str:
+    return f"/sessions/{quote(request.path_params['session'], safe='')}/excerpt?{urlencode(marked_spans(sent))}"
+
+
+def _parse_spans(field: str, text: str) -> tuple[Span, ...]:
+    spans = []
+    for written in filter(str.strip, re.split("[,;]", text)):
+        try:
+            spans.append(parse_span(written.strip()))
+        except InvalidValueError:
+            complaint = translatable("“{span}” is not a span. Write its start and then its end, as in 10:00-12:00.")
+            raise field_error(field, complaint, span=written.strip()) from None
+    return tuple(spans)
+
+
+async def _preview(request: Request, session: str, fields: Mapping[str, str]) -> ExcerptPreview:
+    """Return the preview for the spans in a form or an address. Raises CommandError, also if there is no span."""
+    selection = ExcerptSelection(**{name: _parse_spans(name, text) for name, text in marked_spans(fields).items()})
+    if not (selection.include or selection.withhold):
+        raise field_error("include", translatable("Mark at least one span to include or to leave out."))
+    recordings: Recordings = request.app.state.recordings
+
+    def load() -> ExcerptPreview:
+        watched = recordings.open(session)
+        add_log_details(request, session=watched.session)
+        if watched.excerpt is None or watched.excerpt.selection != selection:
+            with open_for_reading(request.app.state.ask.home.records) as reader:
+                manifest = closed_session(reader, watched.recording.opening.session).manifest
+            assert manifest is not None
+            watched = recordings.open(session)  # it may have ended only now
+            watched.excerpt = build_preview(watched.recording, manifest, selection)
+        return watched.excerpt
+
+    async with request.app.state.opening:  # two requests must not replace a recording's preview at once
+        return await trio.to_thread.run_sync(load)
+
+
+@router.get("/sessions/{session}/excerpt", dependencies=[LOGS_VIEWING])
+async def show_excerpt(request: Request, ask: DaemonClientDep, session: str, first: First = None) -> Response:
+    """Show what an excerpt will disclose, or else the form with the reason why its spans are refused."""
+    marked = marked_spans(request.query_params)
+    address = f"/sessions/{quote(session, safe='')}"
+    try:
+        preview = await _preview(request, session, marked)
+    except UsageError as error:
+        refused = RefusedForm(f"{address}/excerpt", marked, refusals_of(error))
+        return page(request, "excerpt.html", status=400, refused=refused, address=address, marked=marked, plan=None)
+    values = await ask.run_in_thread(_page_values, request, preview, first)
+    return page(request, "excerpt.html", values, address=address, marked=marked)
+
+
+def _page_values(home: Home, request: Request, preview: ExcerptPreview, first: int | None) -> dict[str, object]:
+    opening = preview.recording.opening
+    session = opening.session.hex()
+    everything = TrailFilter(details=True)
+    return {
+        "named": titles_if_readable(request, [session]).get(session),
+        "plan": preview.plan,
+        "digest": preview.digest,
+        "disclosed": {stream.name: spans for stream, spans in preview.plan.disclosed.items()},
+        "period": preview.period,
+        "size": (WIDTH, HEIGHT),
+        "listed": preview.trail.page(localizer_of(request), everything, first, 0),
+        "wanted": everything,
+        "guest_numbers": preview.trail.guests,
+        "warnings": bundle_warnings(home, session),
+        "fingerprint": fingerprint(opening.identity),
+        "limit_texts": LIMIT_TEXTS,
+        "needs_code": may_be_remote(request),
+    }
+
+
+@router.get("/sessions/{session}/excerpt/video.mp4", dependencies=[LOGS_VIEWING])
+async def excerpt_video(request: Request, session: str) -> Response:
+    """Serve the disclosed picture and sound."""
+    return movie_response(request, (await _preview(request, session, request.query_params)).movie)
+
+
+@router.get("/sessions/{session}/excerpt/tiles", dependencies=[LOGS_VIEWING])
+async def excerpt_tiles(
+    request: Request, session: str, at: Annotated[int, Query(ge=0)] = 0, resume: First = None
+) -> Response:
+    """Serve the disclosed tiles. Without them, text that the auditor can read might look illegible."""
+    preview = await _preview(request, session, request.query_params)
+    batch = await trio.to_thread.run_sync(lambda: TileFeed(preview.movie).batch(at, resume))
+    return Response(batch, media_type="application/octet-stream")
+
+
+@router.post("/sessions/{session}/excerpt", dependencies=[logs("export excerpt"), forms_on(_preview_page, 409)])
+async def export_excerpt(request: Request, ask: DaemonClientDep, session: str, sent: Form) -> Response:
+    """Stream the auditor's file with the excerpt that was previewed."""
+    preview = await _preview(request, session, sent)
+    if sent["previewed"] != preview.digest:
+        raise field_error(
+            "previewed", translatable("Nothing was exported, because the preview was out of date. Check this one.")
+        )
+    if preview.plan.limits and not sent["accept_limits"]:
+        raise field_error("accept_limits", translatable("Accept these limits to export the excerpt."))
+    phrase = await auditor_passphrase(request, sent)
+    async with request.app.state.exporting:
+        excerpt = await ask.run_in_thread(_build, preview, phrase)
+    add_log_details(request, disclosed=format_spans(preview.plan.disclosed[Stream.VIDEO]))
+    parts = (bytes(excerpt[start : start + PIECE_BYTES]) for start in range(0, len(excerpt), PIECE_BYTES))
+    stem = export_name(preview.recording.opening.started, localizer_of(request).gettext("Excerpt"))
+    return download(request, [auditor_file(stem, parts, len(excerpt))], Scope.WATCH)
+
+
+def _build(home: Home, preview: ExcerptPreview, phrase: bytes) -> memoryview:
+    refuse_vault_passphrase(home, phrase)
+    prepared = prepare_bundle(home, preview.recording.opening.session.hex())
+    return build_excerpt(prepared, preview.recording, preview.plan, phrase=phrase, directory=home.path)

@@ -1,0 +1,133 @@
+"""Excerpts in the web UI: the file is what was previewed, and no mistake yields the whole recording."""
+
+import json
+import re
+import zipfile
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from html import unescape
+from io import BytesIO
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+import trio
+
+from node.home.data_directory import Home
+from node.proofs.excerpt_reading import check_excerpt, coverage_of
+from node.sessions.export import proof_page
+from node.wallet.passphrases import unlock
+from node.wallet.vault import seal_vault
+from node.web.accounts import ROLES, Accounts, Scope
+from pipeline.stream import Stream
+from tests.node.proofs.long_recordings import markers, record_desktop
+from tests.node.web.clients import PHRASE, served, signed_in
+from tests.system.homes import typed_here
+
+pytestmark = pytest.mark.component
+SPANS = {"include": "0:20-2:30", "withhold": "1:05-1:10"}
+GERMAN = {"accept-language": "de"}
+
+
+@asynccontextmanager
+async def recorded(folder: Path, **options: Any) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, str]]:
+    """Serve a recording of three minutes, and yield a client, the accounts and the session's path."""
+    typed_here(folder, "init", "--insecure-plaintext-keys")
+    made = await trio.to_thread.run_sync(partial(record_desktop, home=Home(folder), **options))
+    async with served(folder) as (client, accounts, node):
+        node.secret = made.terms.secret
+        yield client, accounts, f"/sessions/{made.opening.session.hex()}"
+
+
+def download_form(preview: httpx.Response) -> dict[str, str]:
+    hidden = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', preview.text)
+    return dict(hidden) | {"passphrase": PHRASE, "again": PHRASE}
+
+
+async def test_the_file_has_exactly_what_was_previewed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", 1000)
+    async with recorded(tmp_path, pause_s=(160, 165)) as (client, accounts, session):
+        await signed_in(client, accounts)
+        preview = await client.get(f"{session}/excerpt", params=SPANS)
+        video = await client.get(f"{session}/excerpt/video.mp4", params=SPANS)
+        other_tab = await client.get(f"{session}/excerpt", params={"include": "0:00-end"})
+        assert ["Nothing is withheld" in page.text for page in (preview, other_tab)] == [False, True]
+        answer = await client.post(f"{session}/excerpt", data=download_form(preview))
+        entries = [json.loads(line) for line in (await client.get("/log/export")).text.splitlines()]
+        log = (await client.get("/log")).text
+    assert answer.headers["content-disposition"].endswith(' Excerpt.zip"')
+    files = zipfile.ZipFile(BytesIO(answer.content))
+    (tmp_path / "phrase").write_text(PHRASE)
+    bundle = memoryview(files.read(files.namelist()[1]))
+    _, excerpt = check_excerpt(bundle, "excerpt", Home(tmp_path), str(tmp_path / "phrase"))
+    headline = "Excerpt: 0:30 to 1:00, 1:30 to 2:30 of 3:00"
+    assert (coverage_of(excerpt).headline, f"<h1>{headline}</h1>" in preview.text) == (headline, True)
+    for stream, shown in ((Stream.VIDEO, video), (Stream.SOUND, video), (Stream.AUDIT, preview)):
+        positions = markers(stream, shown.content)
+        assert positions == markers(stream, b"".join(excerpt.parts(stream))) != set(), stream
+        assert all(30_000 <= at < 60_000 or 90_000 <= at < 150_000 for at in positions), stream
+    assert ["the screen was locked" in preview.text, "accept_limits" in preview.text] == [True, False]
+    assert [entry["action"] for entry in entries if "session" in entry["details"]] == ["watch", *["export excerpt"] * 2]
+    assert "exported an excerpt of" in log
+    assert "Disclosed: 0:30–1:00, 1:30–2:30" in log
+
+
+async def test_mistakes_and_missing_permissions_export_nothing(tmp_path: Path) -> None:
+    async with recorded(tmp_path) as (client, accounts, session):
+        address = f"{session}/excerpt"
+        await signed_in(client, accounts)
+        form = download_form(await client.get(address, params=SPANS))
+        for include, withhold, complaint in (
+            ("", "", "Mark at least one span"),
+            (" , ", ";", "Mark at least one span"),
+            ("0:30-2:00", "1:00-", "“1:00-” is not a span"),
+            ("2:00-1:00", "", "is not a span"),
+            ("", "1-2", "is not a span"),
+            ("", "1:00-1:30,5", "“5” is not a span"),
+            ("<b>{x}", "", "“&lt;b&gt;{x}” is not a span"),
+            ("", "10:00-12:00", "which lasts 3:00"),
+            ("1:00-2:00", "0:00-end", "leaves out everything"),
+            ("0:35-0:38", "", "nearest usable span is 0:30-0:40"),
+        ):
+            spans = {"include": include, "withhold": withhold}
+            shown = await client.get(address, params=spans)
+            assert (shown.status_code, complaint in shown.text, "<video" in shown.text) == (400, True, False), spans
+            assert f'value="{include or withhold}"' in unescape(shown.text) or not include + withhold
+            assert (await client.get(f"{address}/video.mp4", params=spans)).status_code == 400, spans
+            assert (await client.post(address, data=form | spans)).status_code == 409, spans
+        for change in ({"withhold": ""}, {"include": ""}, {"previewed": ""}):
+            refused = await client.post(address, data=form | change)
+            assert (refused.status_code, "preview was out of date" in refused.text) == (409, True), change
+        mistyped = await client.post(address, data=form | {"again": "another passphrase"})
+        assert (mistyped.status_code, download_form(mistyped)) == (409, form)
+        client.app.state.has_onion = True
+        assert (await client.post(address, data=form)).status_code == 409, "the TOTP code is missing"
+        client.app.state.has_onion = False
+        home = Home(tmp_path)
+        home.vault.write_bytes(seal_vault(unlock(home, None), PHRASE.encode()))
+        reused = await client.post(address, data=form)
+        assert (reused.status_code, 'id="refusal-passphrase"' in reused.text) == (409, True)
+
+        token = {"authorization": f"Bearer {accounts.issue_token('all', frozenset(Scope))}"}
+        assert (await client.post(address, data=form, headers=token)).status_code == 403
+        for role in sorted(ROLES.keys() - {"operator"}):
+            csrf = await signed_in(client, accounts, role)
+            assert address not in (await client.get(session)).text
+            assert (await client.post(address, data=form | {"csrf": csrf})).status_code == 403, role
+            for part in ("", "/video.mp4", "/tiles"):
+                assert (await client.get(address + part, params=SPANS)).status_code == 403, role
+
+
+async def test_the_limits_of_an_earlier_recording_must_be_accepted(tmp_path: Path) -> None:
+    async with recorded(tmp_path, cut_points=False) as (client, accounts, session):
+        address = f"{session}/excerpt"
+        await signed_in(client, accounts)
+        preview = await client.get(address, params=SPANS, headers=GERMAN)
+        assert "keine Schnittpunkte" in preview.text
+        assert markers(Stream.AUDIT, preview.content) == set()
+        refused = await client.post(address, data=download_form(preview))
+        assert (refused.status_code, "Accept these limits" in refused.text) == (409, True)
+        answer = await client.post(address, data=download_form(preview) | {"accept_limits": "1"}, headers=GERMAN)
+        assert answer.headers["content-disposition"].endswith(' Auszug.html"')
