@@ -162,16 +162,17 @@ def duration(text: str) -> float:
 
 
 def lease(text: str) -> int:
-    """Parse the length of a lease into seconds, such as 2y, 26 weeks or 90d. `none` is 0."""
+    """Parse the length of a lease into seconds, such as 2y, 6 months (of 30 days) or 90d. `none` is 0."""
     plain = line(text).lower()
     if plain in {"none", "off", "never"}:
         return 0
     units = _SECONDS | dict.fromkeys(("y", "year", "years"), year := 365 * 86_400)
+    units |= dict.fromkeys(("mo", "month", "months"), 30 * 86_400)
     match _parts(plain):
         case [(number, unit)] if 1 <= number * units.get(unit, 0) <= 100 * year:
             return round(number * units[unit])
         case _:
-            raise ArgumentTypeError(f"{text!r} is not a lease: write 180 days, 2 years (at most 100) or none")
+            raise ArgumentTypeError(f"{text!r} is not a lease: write 180d, 6mo, 2y (at most 100y) or none")
 
 
 def stages(text: str) -> list[tuple[int, int]]:

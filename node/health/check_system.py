@@ -125,6 +125,12 @@ def _replica_disk(home: Home, offered: int) -> Iterator[Finding]:
     replicas = budgeted_replicas(home)
     if replicas.folder.exists() and not shares_space(replicas.folder, home.path):
         yield from check_disk_errors(replicas.folder, rescue="move the replicas to another disk with store.replicas_at")
+    yield from check_offer(home, offered)
+
+
+def check_offer(home: Home, offered: int) -> Iterator[Finding]:
+    """Check that the bytes offered to other nodes fit on the replica disk. Raises OSError."""
+    replicas = budgeted_replicas(home)
     promised = offered - replicas.usage()
     if promised > (available := replicas.available_space()):
         yield Finding(

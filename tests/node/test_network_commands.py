@@ -269,6 +269,7 @@ def test_join_prints_the_admit_command_without_a_passphrase(
     [
         ("", 4, 5, 730),
         ("--copies 7 --lease 26w", 4, 7, 182),
+        ("--lease 6months", 4, 5, 180),
         ("--lease none", 4, 5, 0),
         ("--copies 3 --lease none", 3, 3, 0),
         ("--rules 2", 2, 3, 0),
@@ -313,3 +314,32 @@ def test_estimate_of_where_earning_stops_follows_the_stored_replicas() -> None:
     assert not list(describe_uncredited(21 * 10**9))
     assert not list(describe_uncredited(50 * 10**9, 1_000, 12 * 10**9))
     assert "about 4.1 GB" in next(describe_uncredited(10**10, 10_000, 5 * 10**9))
+
+
+def test_show_defaults_to_the_joined_network(typed: Typed, tmp_path: Path) -> None:
+    code, _, error = typed("a", "network", "show")
+    assert (code, "has not joined" in error) == (2, True)
+    assert typed("a", "network", "create", "club", "--mode", "sandbox", "--out", tmp_path / "file")[0] == 0
+    assert typed("a", "network", "show") == typed("b", "network", "show", tmp_path / "file")
+
+
+def test_upgrade_says_that_it_repeats_the_storage_terms(typed: Typed, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert typed("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
+    warnings = [typed("a", "network", "upgrade", "--copies", copies)[2] for copies in "45"]
+    assert ["the copies and the lease stay" in text for text in warnings] == [False, True]
+
+
+@pytest.mark.parametrize("offer", [1, 500])
+def test_offer_beyond_the_disk_is_pointed_out(offer: int, typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("node.store.chunks.replicas.free_bytes", lambda _: 80 * 10**9)
+    for command in (
+        f"a network create club --mode sandbox --replicas-gb {offer}",
+        f"b network join club.network --replicas-gb {offer}",
+        f"c init --insecure-plaintext-keys --network club.network --quota-gb {offer}",
+    ):
+        code, _, warnings = typed(*command.split())
+        assert (code, "GB is free for them" in warnings) == (0, offer == 500), command
+    main(["--home", "b", "status"])
+    assert ("GB more will fit" in capsys.readouterr().out) == (offer == 500)

@@ -4,7 +4,7 @@ import argparse
 from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
-from node.commands.operation.network import advise_admission, choose_quota, open_source
+from node.commands.operation.network import advise_admission, choose_quota, open_source, warn_of_offer
 from node.commands.options import CommandParser, logged
 from node.commands.storage.keys import print_keys
 from node.commands.traffic_text import show_expected_traffic
@@ -47,6 +47,8 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"  network   {network.terms.genesis.name} {network.terms.network.hex()}")
     if quota is not None:
         console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
+    if network is not None:
+        warn_of_offer(home, console)
     more: dict[str, object] = {"network": network.terms.network if network else None, "quota_gb": quota}
     more |= show_expected_traffic(network.terms, home, console) | storage_fields(network.terms) if network else {}
     if pair is not None:

@@ -218,11 +218,14 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
     replicas = format_count(status["replicas_held"], "replica")
     paused = "; paused, because their disk cannot be used" if DISK_FAILURE in status.get("failed_work", ()) else ""
     yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}{paused}"
+    unused = status["replica_bytes_most"] - status["replica_bytes"]
+    if unused > 0 and 0 < status["replica_room"] < unused:  # a paused or full disk has its own message
+        yield f"           only {size(status['replica_room'])} more will fit on their disk"
+    for line in describe_uncredited(status["replica_bytes_most"], status["replicas_held"], status["replica_bytes"]):
+        yield f"           {line}"
     if "handover" in status:  # a daemon that was started before an update does not report this
         for index, line in enumerate(describe_handover(status["handover"])):
             yield f"{'' if index else 'handover':<11}{line}"
-    for line in describe_uncredited(status["replica_bytes_most"], status["replicas_held"], status["replica_bytes"]):
-        yield f"           {line}"
     yield from _disk_lines(status)
     if not status["running"]:
         return

@@ -3,6 +3,7 @@
 import argparse
 import os
 import sys
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
@@ -20,7 +21,7 @@ from node.commands.traffic_text import show_expected_traffic
 from node.console import Console, shell_word
 from node.exits import DONE, NO, CommandError, UsageError
 from node.files.output_files import output
-from node.health.check_system import default_offer_gb
+from node.health.check_system import check_offer, default_offer_gb
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import (
@@ -139,7 +140,13 @@ def open_source(source: str, home: Home, console: Console) -> FetchedNetwork:
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a network file and print its contents."""
-    _show(open_source(args.file, home, console), console, {})
+    if args.file is not None:
+        network = open_source(args.file, home, console)
+    elif joined_network(home) is not None:
+        network = FetchedNetwork(*load(home.network))
+    else:
+        raise UsageError(f"{home.path} has not joined a network: name an invitation link or a network file")
+    _show(network, console, {})
     return DONE
 
 
@@ -154,6 +161,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
             for line in explain_offer(offer):
                 console.say(line)
             home.write_settings({"replicas_gb": offer})
+            warn_of_offer(home, console)
         remember_invitation(home, network)
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
         if newer(terms, held):
@@ -186,9 +194,19 @@ def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[st
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
-    if (folder := home.config().replicas_at) and not os.path.isdir(folder):
-        console.warn(f"{folder} is not a directory: mount its disk, create it, or correct store.replicas_at")
+    warn_of_offer(home, console)
     return {"replicas_gb": offered, **show_expected_traffic(terms, home, console)}
+
+
+def warn_of_offer(home: Home, console: Console) -> None:
+    """Warn if the replica disk is missing, or too small for the space that the node offers."""
+    config = home.config()
+    if (folder := config.replicas_at) and not os.path.isdir(folder):
+        console.warn(f"{folder} is not a directory: mount its disk, create it, or correct store.replicas_at")
+        return
+    with suppress(OSError):  # the daemon reports a replica disk that cannot be read
+        for finding in check_offer(home, config.replicas_gb * 10**9):
+            console.warn(f"warning: {finding.mend}")
 
 
 def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
@@ -404,8 +422,8 @@ def _add_replicas_option(parser: CommandParser) -> None:
 
 
 def _define_show(parser: CommandParser) -> None:
-    parser.describe(not_logged(show), examples=["lucid-node network show club.network"])
-    parser.add_argument("file", metavar="LINK|FILE", help=SOURCE_HELP)
+    parser.describe(not_logged(show), examples=["lucid-node network show", "lucid-node network show club.network"])
+    parser.add_argument("file", metavar="LINK|FILE", nargs="?", help=f"{SOURCE_HELP} (default: this node's network)")
 
 
 def _define_revise(parser: CommandParser) -> None:

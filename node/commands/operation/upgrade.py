@@ -84,6 +84,8 @@ def _describe_changes(plan: UpgradePlan, console: Console) -> None:
             "warning: each member applies these terms once it has installed the new network file, "
             "which release 0.4.0 and earlier cannot read"
         )
+    elif terms.stated_storage:
+        console.warn("the copies and the lease stay as they are")
     if terms.adoptions != plan.held.adoptions:
         console.warn(
             "warning: from that date, nodes that have not installed both this release and the new network file "
