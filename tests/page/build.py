@@ -18,6 +18,7 @@ from consensus.history.proof import TrustPoint
 from consensus.records import Added, Between, Most
 from node.chain.evidence import AnchorEvidence
 from node.network_spec.network_file import Genesis
+from pipeline.excerpts.disclosure import Disclosure
 from pipeline.proofs.deletion import Deletion
 from pipeline.proofs.delivery import Delivery
 from pipeline.proofs.handover_record import Handover
@@ -40,6 +41,7 @@ READ: Final = (
     Manifest,
     Deletion,
     Delivery,
+    Disclosure,
     Handover,
     Policy,
     Timestamps,

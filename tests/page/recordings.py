@@ -2,6 +2,7 @@
 
 import subprocess
 from dataclasses import replace
+from functools import cache
 from typing import Any, Final
 
 from consensus.ids import Millis
@@ -12,6 +13,7 @@ from pipeline.sources.activity.audit_buffer import line
 from pipeline.sources.encoding.encoders import ENCODERS
 from pipeline.stream import Stream
 from tests.pipeline import films
+from tests.pipeline.excerpts import Recorded, record_fragments
 from tests.pipeline.sessions import STARTED, Made, retold, seal, terms
 from tests.system.scenes import BOTH, LOWER, SCROLLED, STEP_MS, UPPER, SceneEncoder
 
@@ -33,10 +35,15 @@ def _video() -> bytes:
     return b"".join(fragment.data for fragment in fragments)
 
 
+def _tone() -> list[bytes]:
+    """Return the AAC frames of three seconds."""
+    command = "ffmpeg -v error -f lavfi -i sine=440:r=48000:d=3 -ac 2 -c:a aac -f adts -"
+    return list(sound.frames(bytearray(subprocess.run(command.split(), check=True, capture_output=True).stdout)))
+
+
 def _sound() -> bytes:
     """Return a tone that lasts from 0 to 3 s and from 94 to 124 s."""
-    command = "ffmpeg -v error -f lavfi -i sine=440:r=48000:d=3 -ac 2 -c:a aac -f adts -"
-    frames = list(sound.frames(bytearray(subprocess.run(command.split(), check=True, capture_output=True).stdout)))
+    frames = _tone()
     starts = [0, *range(94 * sound.RATE, 124 * sound.RATE, len(frames) * sound.SAMPLES)]
     return sound.segment_header() + b"".join(sound.fragment(n, start, frames) for n, start in enumerate(starts, 1))
 
@@ -84,6 +91,31 @@ def shared_desktop() -> Made:
         gaps=tuple(GapNote(stream, 1, first, last, "the screen was locked") for stream in (Stream.VIDEO, Stream.AUDIT)),
         participants=(Participant(Role.CLIENT, GUEST.public, signature),),
     )
+
+
+@cache
+def padded_desktop() -> Recorded:
+    """Return a minute with cut points and true tails. It has a keyframe every ten seconds, and a resize at 0:30."""
+    fragments = list[Any]()
+    screen = SceneEncoder(fragments.append, ENCODERS[0], is_live=False)
+    for screen.scene in UPPER, LOWER, SCROLLED, WIDE, WIDE, WIDE:
+        for step in range(10_000 // STEP_MS):
+            screen.step(key=not step)
+    frames = _tone()[:47]
+    starts = [number * len(frames) * sound.SAMPLES for number in range(59)]
+    streams = {
+        Stream.VIDEO: [(fragment.first, fragment.data) for fragment in fragments],
+        Stream.AUDIT: [
+            (at, line("program", Millis(STARTED + at), name=f"step-{at // 1000:02}", pid=1))
+            for at in range(1000, 60_000, 2000)
+        ],
+        Stream.SOUND: [
+            (1000 * start // sound.RATE, sound.segment_header() * (not start) + sound.fragment(number, start, frames))
+            for number, start in enumerate(starts, 1)
+        ],
+    }
+    recorded = record_fragments("padded", streams, 15_000)
+    return replace(recorded, made=retold(recorded.made, ended=Millis(STARTED + 60_000)))
 
 
 def slow_start() -> Made:

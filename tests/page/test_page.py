@@ -73,7 +73,7 @@ def call_page(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
     command = [NODE, ROOT / "tests" / "page" / "check.mjs", PAGE]
     done = subprocess.run(command, input=lines, check=True, capture_output=True, text=True)
     results = [json.loads(line) for line in done.stdout.split("\n")[:-1]]
-    verdicts = [result for result in results if isinstance(result, dict) and "valid" in result]
+    verdicts = [result for result in results if isinstance(result, dict) and "not_proven" in result]
     statements = {
         text for verdict in verdicts for key in ("proven", "not_proven", "notes") for text in verdict.get(key, ())
     }

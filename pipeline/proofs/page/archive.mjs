@@ -6,6 +6,7 @@ export const VERSION_NAME = "lucid-bundle"
 export const VERSION_READ = 200
 export const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
 export const OPTIONAL_FILES = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
+export const [ANCHORS, DELETION, HANDOVER] = OPTIONAL_FILES
 export const STREAMS = ["video", "audit", "sound"]
 export const [VIDEO, AUDIT, SOUND] = STREAMS.keys()
 
@@ -21,14 +22,24 @@ export function pythonRepr(bytes) {
   return quote + text.replace(/[^ -~]|\\|['"]/g, (letter) => (letter === "'" || letter === '"') && letter !== quote ? letter : escaped(letter)) + quote
 }
 
+const linesOf = (...lines) => lines.map((line) => `${line}\n`).join("")
+const textOf = (version) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(version)
+
+/** Returns the version file of a bundle with these optional files. */
+export const layout = (added) => (added.some((name) => name !== ANCHORS) ? linesOf(3, ...added) : linesOf(added.length ? 2 : 1))
+
 /** Returns the optional files that a bundle's version file declares, or null for an unknown version. */
 export function optionalFiles(version) {
-  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(version)
-  if (text === "1\n") return []
-  if (text === "2\n") return [OPTIONAL_FILES[0]]
-  const added = OPTIONAL_FILES.filter((name) => text.split("\n").includes(name))
-  const isPlain = !added.length || (added.length === 1 && added[0] === OPTIONAL_FILES[0])
-  return !isPlain && text === `3\n${added.map((name) => `${name}\n`).join("")}` ? added : null
+  const text = textOf(version)
+  const added = text === layout([ANCHORS]) ? [ANCHORS] : OPTIONAL_FILES.filter((name) => text.includes(name))
+  return text === layout(added) ? added : null
+}
+
+/** Returns the optional files that an excerpt's version file declares, or null if it is not an excerpt's. */
+export function excerptFiles(version) {
+  const text = textOf(version)
+  const added = OPTIONAL_FILES.filter((name) => name !== DELETION && text.includes(name))
+  return added.includes(HANDOVER) && text === linesOf(4, ...added) ? added : null
 }
 
 /** Returns the header of a file, whose name is given as bytes. */

@@ -1,7 +1,7 @@
 // Implements "Verify a bundle" in docs/internals/formats.md. The messages must equal those of pipeline/proofs/bundle.py.
 import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
-import { bytesOf, entries, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME, VERSION_READ } from "./archive.mjs"
+import { AUDIT, bytesOf, entries, excerptFiles, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
 import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests.mjs"
 import { describePolicy } from "./policy.mjs"
@@ -12,15 +12,16 @@ import { timestampConclusions, verifyTimestamps } from "./timestamps.mjs"
 
 const LAST = 1
 export const RAW = 2
-const [EPHEMERAL, IDENTITY] = [0, 1]
+export const [EPHEMERAL, IDENTITY] = [0, 1]
 export const HEADER_BYTES = 116
-const [OVERHEAD, PLAIN_BYTES_MAX] = [132, 64_000_000]
+export const [OVERHEAD, PLAIN_BYTES_MAX] = [132, 64_000_000]
 const RECORD_BYTES_MAX = 2 ** 29
 const HEAD_FAULTS_MAX = 1000
 const PIECE = 2 ** 22
 const SEGMENT = 16_384
 
 export const NO_SIGNER = "who the signer is, unless you compare the signer's key with one that you trust"
+export const ONLY_RECORDS = "that the recording still exists: this bundle contains only its signed records"
 const NO_TIME = "when it was recorded: the times are not confirmed by an anchor or a witness"
 const NOT_PROVEN = [
   "that the recording shows what was really on the screen",
@@ -30,7 +31,14 @@ const NOT_PROVEN = [
 const ROLE_TEXTS = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
 
 export const nameOf = ({ stream, index }) => `${STREAMS[stream]}/${index}`
-const fileOf = ({ stream, index }) => `chunks/${STREAMS[stream]}-${String(index).padStart(8, "0")}.sealed`
+export const fileOf = ({ stream, index }) => `chunks/${STREAMS[stream]}-${String(index).padStart(8, "0")}.sealed`
+
+/** Returns the time since 1970 of the first picture or sound, from which bookmarks and excerpts count. */
+export function firstFrameTime({ opening, chunks }) {
+  const times = chunks.filter(({ stream, plain }) => plain && stream !== AUDIT).map(({ first }) => Number(first))
+  return times.length ? times.reduce((least, time) => Math.min(least, time)) : Number(opening.started)
+}
+
 const leaf = (chunk) => leafOf(join([chunk.stream], bigEndian(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, bigEndian(chunk.size, 8)))
 const isZero = (bytes) => !bytes.some(Boolean)
 const isOfPolicy = ({ what }) => /^policy \p{Nd}/u.test(what)
@@ -77,6 +85,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
     return new Uint8Array()
   }
   const version = (await readRecord(VERSION_NAME)).subarray(0, VERSION_READ)
+  if (excerptFiles(version)) return unreadVerdict([{ part: "bundle", reason: "this is an excerpt, not a whole recording", chunk: null }, ...findings.faults])
   const added = optionalFiles(version)
   if (added === null) {
     const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
@@ -310,7 +319,8 @@ async function findChunkFault(opening, chunk, data, digestOf) {
   return same(header.version === 1 ? rootOf(segments) : new Uint8Array(32), chunk.segments) ? null : "its segment root does not match the listing"
 }
 
-function headerOf(begin, size) {
+/** Parses the first bytes of a sealed chunk of `size` bytes. Throws MalformedError. */
+export function headerOf(begin, size) {
   if (size < OVERHEAD) throw new MalformedError(`${size} bytes are too few for a sealed chunk`)
   if (String.fromCharCode(...begin.subarray(0, 4)) !== "LUCD") throw new MalformedError("not a sealed chunk: wrong magic number")
   const view = new DataView(begin.buffer)
@@ -356,7 +366,7 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
   }
   const notProven = []
   if (deletion) notProven.push("what was recorded: the recording was deleted")
-  else if (!withChunks) notProven.push("that the recording still exists: this bundle contains only its signed records")
+  else if (!withChunks) notProven.push(ONLY_RECORDS)
   if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder crashed before the policy was added to the manifest")
   notProven.push(...byLink.map(unprovenByLink))
   if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")

@@ -8,7 +8,7 @@ import { expand, extract } from "@noble/hashes/hkdf.js"
 import { Decompress } from "fzstd"
 import { argon2id } from "hash-wasm"
 import { bytesOf } from "./archive.mjs"
-import { HEADER_BYTES, nameOf, RAW } from "./bundle.mjs"
+import { HEADER_BYTES, headerOf, nameOf, RAW } from "./bundle.mjs"
 import { bigEndian, encode, join, same } from "./cbor.mjs"
 import { unpack } from "./records.mjs"
 import { hasher } from "./signing.mjs"
@@ -29,20 +29,16 @@ export class DamagedChunkError extends Error {
 /** Returns the recipients of a verified bundle whose secret a passphrase protects. */
 export const passphraseRecipients = ({ handover }) => handover?.recipients.filter(({ key }) => !key.length) ?? []
 
-/** Returns the recording in a verified bundle, or null if the passphrase is wrong. */
+/** Returns the secret in a verified bundle or excerpt, or null if the passphrase is wrong. */
 export async function unlock(verdict, typed) {
   const phrase = utf8(typed.replace(INVISIBLE, "").replace(/\p{Zs}/gu, " ").normalize("NFC").trim()) // as value_parsers.line
   for (const recipient of phrase.length ? passphraseRecipients(verdict) : []) {
     const { passes, memory, salt, sealed } = recipient
     const associated = encode(["lucid/handover/v1", verdict.opening.session, passes, memory, salt])
     const cipher = xchacha20poly1305(await stretch(phrase, recipient), sealed.subarray(0, NONCE_BYTES), associated)
-    let secret
     try {
-      secret = cipher.decrypt(sealed.subarray(NONCE_BYTES))
-    } catch {
-      continue
-    }
-    return new Recording(verdict, secret)
+      return cipher.decrypt(sealed.subarray(NONCE_BYTES))
+    } catch {} // it may be another recipient's passphrase
   }
   return null
 }
@@ -68,26 +64,56 @@ function decompress(packed, size) {
   return plain
 }
 
-async function digestOf(data, key) {
+export async function digestOf(data, key) {
   const hash = await hasher(key)
   hash.begin()
   hash.update(data)
   return hash.end()
 }
 
+const positionOf = ({ stream, index }) => join([stream], bigEndian(index, 8))
+
+/** Derives a chunk's encryption `key` and its `commitment` key. */
+export function chunkKeys(secret, { session }, chunk) {
+  const both = expand(blake2b, extract(blake2b, secret, session), join(utf8("lucid/chunk/v1"), positionOf(chunk)), 64)
+  return { key: both.subarray(0, 32), commitment: both.subarray(32) }
+}
+
+/** Returns the plaintext of a sealed chunk, or null if it cannot be decrypted. */
+export function openSealed(key, sealed) {
+  try {
+    const header = headerOf(sealed, sealed.length)
+    const { version, network, session, flags, gaps, plain } = header
+    const associated = join(utf8(`lucid/chunk/v${version}`), network, session, positionOf(header), [flags], bigEndian(gaps, 4), bigEndian(plain, 8))
+    const payload = xchacha20poly1305(key, sealed.subarray(HEADER_BYTES - NONCE_BYTES, HEADER_BYTES), associated).decrypt(sealed.subarray(HEADER_BYTES))
+    return flags & RAW ? payload : decompress(payload, plain)
+  } catch {
+    return null
+  }
+}
+
+/** Returns what the heads signed of each chunk while it was being filled, by the chunk's name. */
+export function tailsByChunk(heads) {
+  const tails = new Map()
+  for (const tail of heads.flatMap(({ body }) => unpack("Head", body).tails)) {
+    if (!tails.has(nameOf(tail))) tails.set(nameOf(tail), [])
+    tails.get(nameOf(tail)).push(tail)
+  }
+  return tails
+}
+
 /** A verified session with the secret that decrypts it. It keeps no chunk in memory. */
-class Recording {
-  #prk
-  /** For each chunk, what the heads signed of it while it was being filled. */
-  #tails = new Map()
+export class Recording {
+  /** Only an excerpt withholds anything. */
+  withheld = []
+  #secret
+  /** The tails that have not been checked yet. */
+  #tails
 
   constructor({ opening, manifest, chunks, heads, findChunk }, secret) {
     Object.assign(this, { opening, manifest, chunks, findChunk })
-    this.#prk = extract(blake2b, secret, opening.session)
-    for (const tail of heads.flatMap(({ body }) => unpack("Head", body).tails)) {
-      if (!this.#tails.has(nameOf(tail))) this.#tails.set(nameOf(tail), [])
-      this.#tails.get(nameOf(tail)).push(tail)
-    }
+    this.#secret = secret
+    this.#tails = tailsByChunk(heads)
   }
 
   chunksOf(stream) {
@@ -97,26 +123,23 @@ class Recording {
   /** Decrypts the remarks that a page carries. Throws if they were changed. */
   openRemarks(sealed) {
     const purpose = utf8("lucid/remarks/v1")
-    return xchacha20poly1305(expand(blake2b, this.#prk, purpose, 32), sealed.subarray(0, NONCE_BYTES), purpose).decrypt(sealed.subarray(NONCE_BYTES))
+    const key = expand(blake2b, extract(blake2b, this.#secret, this.opening.session), purpose, 32)
+    return xchacha20poly1305(key, sealed.subarray(0, NONCE_BYTES), purpose).decrypt(sealed.subarray(NONCE_BYTES))
+  }
+
+  /** Compares the heads' tails with every chunk that playback has not opened. Throws DamagedChunkError. */
+  async checkTails(signal) {
+    for (const chunk of this.chunks) if (!signal.aborted && this.#tails.has(nameOf(chunk))) await this.open(chunk)
   }
 
   /** Reads, verifies and decrypts a chunk. It is hashed again, because the file may have changed since the verdict. */
   async open(chunk) {
     const sealed = await bytesOf(this.findChunk(chunk))
     if (!same(await digestOf(sealed), chunk.file)) throw new DamagedChunkError(chunk, "changed")
-    const place = join([chunk.stream], bigEndian(chunk.index, 8))
-    const both = expand(blake2b, this.#prk, join(utf8("lucid/chunk/v1"), place), 64)
-    const [key, commitment] = [both.subarray(0, 32), both.subarray(32)]
+    const { key, commitment } = chunkKeys(this.#secret, this.opening, chunk)
     if (!same(blake3(commitment), chunk.commitment)) throw new DamagedChunkError(chunk, "otherKey")
-    const { network, session } = this.opening
-    const associated = join(utf8(`lucid/chunk/v${sealed[4]}`), network, session, place, [chunk.flags], bigEndian(chunk.gaps, 4), bigEndian(chunk.plain, 8))
-    let plain
-    try {
-      const payload = xchacha20poly1305(key, sealed.subarray(HEADER_BYTES - NONCE_BYTES, HEADER_BYTES), associated).decrypt(sealed.subarray(HEADER_BYTES))
-      plain = chunk.flags & RAW ? payload : decompress(payload, chunk.plain)
-    } catch {
-      throw new DamagedChunkError(chunk, "undecryptable")
-    }
+    const plain = openSealed(key, sealed)
+    if (!plain) throw new DamagedChunkError(chunk, "undecryptable")
     for (const { size, digest } of this.#tails.get(nameOf(chunk)) ?? [])
       if (!same(await digestOf(plain.subarray(0, size), commitment), digest)) throw new DamagedChunkError(chunk, "otherContent")
     this.#tails.delete(nameOf(chunk)) // the same hash means the same content next time

@@ -1,5 +1,5 @@
 // Creates elements and formats values for the reader. Untrusted strings are only ever inserted as text, never as HTML.
-import { LANGUAGE } from "./texts.mjs"
+import { LANGUAGE, label } from "./texts.mjs"
 
 // The browser's locale also knows the reader's region, and so the usual form of a date.
 const LOCALE = globalThis.navigator?.language?.startsWith(LANGUAGE) ? navigator.language : LANGUAGE
@@ -46,6 +46,9 @@ export function formatClock(ms) {
   const two = (count) => String(count).padStart(2, "0")
   return hours ? `${hours}:${two(minutes)}:${two(seconds)}` : `${minutes}:${two(seconds)}`
 }
+
+/** Formats spans of positions, such as "10:00 to 12:00". */
+export const formatSpans = (spans) => spans.map(({ first, last }) => label("span", formatClock(first), formatClock(last))).join(", ")
 
 /** Makes the characters visible with which a recorded text could reorder the sentence around it. */
 export const plainText = (text) => String(text).replace(/[\u202a-\u202e\u2066-\u2069]/g, "\ufffd")

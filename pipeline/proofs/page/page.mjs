@@ -3,7 +3,10 @@ import { checkChain } from "./anchors.mjs"
 import { bytesOf } from "./archive.mjs"
 import { unreadVerdict, verdictToJson, verifyBundle } from "./bundle.mjs"
 import { decode, hex, MalformedError } from "./cbor.mjs"
+import { unlock } from "./decryption.mjs"
 import { byId, formatSize, nextTask } from "./dom.mjs"
+import { Excerpt } from "./excerpt.mjs"
+import { declaredByExcerpt, readExcerpt } from "./excerpt_file.mjs"
 import { fingerprint, parseSigner } from "./fingerprint.mjs"
 import { FILE_BYTES_MAX, isNetworkFile, isVoterList, readNetwork, readVoterList } from "./network.mjs"
 import { decodeEmbedded, kindOf, unpackBundle } from "./packaging.mjs"
@@ -16,17 +19,27 @@ import { LANGUAGE, label, PACKAGING_REASONS } from "./texts.mjs"
 import { isVisitFile, verifyVisit } from "./visit.mjs"
 import { isPlayable, offerToWatch, stopWatching } from "./watching.mjs"
 
-/** Verifies the result of `unpackBundle`. The other arguments are those of `verifyBundle`. */
-async function verifyUnpacked({ data, failure, members }, ...rest) {
+/** Verifies the result of `unpackBundle` with `verifyBundle` or `readExcerpt`, which gets the other arguments. */
+async function verifyUnpacked(verifier, { data, failure, members }, ...rest) {
   if (failure) return unreadVerdict([{ part: "packaging", reason: PACKAGING_REASONS[failure.problem](failure.detail), chunk: null }])
-  return { ...(await verifyBundle(data, ...rest)), members }
+  return { ...(await verifier(data, ...rest)), members }
+}
+
+async function verifyExcerpt(file, passphrase) {
+  const verdict = await verifyUnpacked(readExcerpt, await unpackBundle(file))
+  if (verdict.faults.length) throw new MalformedError(verdict.faults[0].reason)
+  const secret = await unlock(verdict, new TextDecoder().decode(passphrase))
+  if (!secret) throw new MalformedError("the passphrase is wrong")
+  return (await Excerpt.prove(verdict, secret)).summary()
 }
 
 /** The interface for scripts, such as those run by Node.js. */
 globalThis.lucid = {
   /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a certificate file's bytes, `voters` those of a list of voter sets. */
   verify: async (bundle, network = null, roots = new Uint8Array(), voters = undefined) =>
-    verdictToJson(await verifyUnpacked(await unpackBundle(bundle), network?.length ? readNetwork(network) : null, undefined, readRootFile(roots), voters && (await readVoterList(new Blob([voters]))))),
+    verdictToJson(await verifyUnpacked(verifyBundle, await unpackBundle(bundle), network?.length ? readNetwork(network) : null, undefined, readRootFile(roots), voters && (await readVoterList(new Blob([voters]))))),
+  /** Verifies an excerpt (a Blob), which `verify` refuses, with its passphrase (UTF-8). Returns what it proves, or throws. */
+  verifyExcerpt,
   /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
   verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
@@ -117,7 +130,8 @@ async function acceptFiles(chosen) {
     }
     if (!current) return stop(label(networkSpec ? "isNetwork" : trustedVoters ? "isVoters" : suppliedRoots.length ? "isRoot" : "blankPage"), false)
     const isVisit = !current.layers.length && (await isVisitFile(current.data))
-    const verdict = isVisit ? await verifyVisit(current.data, progress) : await verifyUnpacked(current, networkSpec, progress, suppliedRoots, trustedVoters)
+    const verifier = (await declaredByExcerpt(current.data)) ? readExcerpt : verifyBundle
+    const verdict = isVisit ? await verifyVisit(current.data, progress) : await verifyUnpacked(verifier, current, networkSpec, progress, suppliedRoots, trustedVoters)
     if (latest === request) conclude(verdict)
   } catch (error) {
     if (latest !== request) return
@@ -134,7 +148,7 @@ function conclude(verdict) {
     if (verdict.kind !== "visit" && !verdict.faults.length) showRemarks(verdict.opening.session)
   } else if (!file.learned) {
     file.learned = {}
-    showRemarks(verdict.opening.session)
+    if (!verdict.sealedDisclosures) showRemarks(verdict.opening.session)
     offerToWatch(verdict, (facts) => {
       Object.assign(file.learned, facts)
       showReport()

@@ -5,6 +5,7 @@ import { SharpVideo } from "../../../node/sharing/page/src/web/sharp-video.ts"
 import { SOUND, VIDEO } from "./archive.mjs"
 import { DamagedChunkError } from "./decryption.mjs"
 import { byId, createElement, formatClock, formatTimeOfDay } from "./dom.mjs"
+import { describeWithheld } from "./excerpt_report.mjs"
 import { CodecError, Feed } from "./feed.mjs"
 import { describeGap } from "./sentences.mjs"
 import { label } from "./texts.mjs"
@@ -50,6 +51,9 @@ export class Player {
   #isDragging = false
   #sound = null
   #markedDuration = 0
+  /** The position of an excerpt's first picture, and a chosen one before it, to which the element cannot seek. */
+  #start = 0
+  #beforeStart = null
 
   /** `onTime` gets the time since 1970 that is shown, and `onFailure` an error that ends playback. */
   constructor(recording, zero, { signal, onTime, onFailure }) {
@@ -57,17 +61,24 @@ export class Player {
     this.video = createElement("video", "", { id: "video", playsInline: true, disableRemotePlayback: true, muted: true })
     this.audio = createElement("audio", "", { id: "audio", disableRemotePlayback: true })
     byId("picture").replaceChildren(this.video, this.audio)
-    const clock = () => this.position
+    const clock = () => this.#mediaPosition
     this.track = new Track(recording, VIDEO, zero)
     const observer = this.video.requestVideoFrameCallback ? drawTiles(this.video, signal) : null
     this.feed = new Feed(this.video, this.track, { clock, signal, observer })
     this.feed.run().catch(onFailure)
-    this.#index(this.track).catch(onFailure)
+    this.indexed = this.#index(this.track).catch(onFailure)
     if (recording.chunksOf(SOUND).some(({ plain }) => plain)) this.#startSound(clock, onFailure)
     byId("mute").hidden = !this.#sound
     byId("mute").ariaPressed = "false"
     byId("speed").value = "1"
     this.#listen()
+    // An excerpt's positions are shown as in its verdict.
+    this.origin = recording.origin ?? zero
+    if (recording.withheld.length) {
+      this.#start = this.origin + recording.spans[VIDEO][0].first - zero
+      this.seek(this.#start)
+      this.#coverWithheld()
+    }
     const timer = setInterval(() => this.#tick(), TICK_MS)
     signal.addEventListener("abort", () => {
       clearInterval(timer)
@@ -80,6 +91,10 @@ export class Player {
 
   /** The position in ms on the player's clock. */
   get position() {
+    return this.#beforeStart ?? this.#mediaPosition
+  }
+
+  get #mediaPosition() {
     return this.feed.wanted ?? 1000 * this.video.currentTime
   }
 
@@ -88,7 +103,10 @@ export class Player {
   }
 
   seek(position) {
-    for (const feed of [this.feed, this.#sound]) feed?.seek(Math.max(0, Math.min(position, this.duration)))
+    const earliest = Math.max(position, this.origin - this.zero)
+    this.#beforeStart = earliest < this.#start ? earliest : null
+    if (this.#beforeStart !== null) this.video.pause()
+    for (const feed of [this.feed, this.#sound]) feed?.seek(Math.max(this.#start, Math.min(position, this.duration)))
     this.#tick()
   }
 
@@ -130,7 +148,8 @@ export class Player {
     on(byId("mute"), "click", () => (byId("mute").ariaPressed = String((audio.muted = !audio.muted))))
     on(byId("skip"), "click", () => {
       byId("play").focus()
-      this.seek(Number(this.#currentGap().last) - this.zero)
+      const gap = this.#currentGap()
+      if (gap) this.seek(gap.isFinal ? this.#start : Number(gap.last) - this.zero)
     })
     byId("enlarge").hidden = !document.fullscreenEnabled
     on(byId("enlarge"), "click", () => (document.fullscreenElement ? document.exitFullscreen() : byId("stage").requestFullscreen()))
@@ -138,13 +157,31 @@ export class Player {
 
   #toggle() {
     if (!this.video.paused) return this.video.pause()
-    if (this.video.ended) this.seek(0)
+    if (this.video.ended || this.#beforeStart !== null || this.#currentGap()?.isFinal) this.seek(this.#start)
     this.video.play().catch(() => {}) // a pause interrupted it, or the feed reports the element's error
   }
 
   #currentGap() {
     const now = this.zero + Math.round(this.position)
-    return this.track.gaps.find(({ first, last }) => first <= now && now < last)
+    return this.track.gaps.find(({ first, last, isFinal }) => first <= now && (now < last || isFinal))
+  }
+
+  /** The element holds the last disclosed frame during a withheld time, and until a seek out of it has finished. */
+  #coverWithheld() {
+    const { classList } = byId("frame")
+    if (this.signal.aborted) return classList.remove("withheld")
+    if (this.#currentGap()?.isWithheld) classList.add("withheld")
+    else if (this.feed.wanted === null && !this.video.seeking) classList.remove("withheld")
+    requestAnimationFrame(() => this.#coverWithheld())
+  }
+
+  #showGap(gap) {
+    byId("gap").hidden = !gap
+    if (!gap) return
+    const { isWithheld, isFinal } = gap
+    byId("gap").firstElementChild.textContent = isWithheld ? label("withheld", describeWithheld(gap, this.origin)) : describeGap(gap)
+    byId("skip").textContent = label(isFinal ? "backToExcerpt" : isWithheld ? "skipWithheld" : "skip")
+    if (isFinal && this.recording.spans[SOUND].every((span) => this.origin + span.last <= this.zero + this.position)) this.video.pause()
   }
 
   #tick() {
@@ -155,25 +192,27 @@ export class Player {
     const slider = byId("position")
     slider.max = duration / 1000
     if (!this.#isDragging) slider.value = position / 1000
-    slider.ariaValueText = formatClock(position)
+    const [elapsed, total] = [this.zero + Math.round(position) - this.origin, this.recording.length ?? duration].map(formatClock)
+    slider.ariaValueText = elapsed
     byId("play").textContent = label(video.paused ? "play" : "pause")
-    byId("elapsed").textContent = `${formatClock(position)} / ${formatClock(duration)}`
+    byId("elapsed").textContent = `${elapsed} / ${total}`
     byId("moment").textContent = formatTimeOfDay(this.zero + position)
-    const gap = this.#currentGap()
-    byId("gap").hidden = !gap
-    if (gap) byId("gap").firstElementChild.textContent = describeGap(gap)
+    this.#showGap(this.#currentGap())
+    const now = this.zero + position
+    const lacking = this.recording.withheld.filter(({ stream, first, last }) => stream !== VIDEO && first <= now && now < last)
+    byId("legend").textContent = this.recording.withheld.length ? [label("legend"), ...lacking.map(({ stream }) => label("withheldHere")[stream])].join(" ") : ""
     const isSearching = feed.wanted > track.latest && !track.isIndexed
     byId("searching").hidden = !isSearching
     if (isSearching) byId("searching").textContent = label("searching", Math.round((100 * track.end) / (feed.wanted || 1)))
     if (duration !== this.#markedDuration) this.#markGaps(duration)
-    this.onTime(this.zero + position)
+    this.onTime(now)
   }
 
   #markGaps(duration) {
     const share = (time) => Math.max(0, Math.min(100, (100 * (Number(time) - this.zero)) / duration))
     const marks = document.createDocumentFragment()
-    for (const { first, last } of this.track.gaps)
-      Object.assign(marks.appendChild(createElement("span")).style, { left: `${share(first)}%`, width: `${share(last) - share(first)}%` })
+    for (const { first, last, isWithheld } of this.track.gaps)
+      Object.assign(marks.appendChild(createElement("span", "", { className: isWithheld ? "withheld" : "" })).style, { left: `${share(first)}%`, width: `${share(last) - share(first)}%` })
     byId("marks").replaceChildren(marks)
     this.#markedDuration = duration
   }

@@ -3,6 +3,7 @@ import { VIDEO } from "./archive.mjs"
 import { NO_SIGNER, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
 import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { excerptItems, excerptTimes, excerptVerdict, notProvenBy } from "./excerpt_report.mjs"
 import { fingerprint } from "./fingerprint.mjs"
 import { describeEntry, describeGap, numberGuests, unnamed } from "./sentences.mjs"
 import { label, translate } from "./texts.mjs"
@@ -76,10 +77,10 @@ function timeItems({ contradictions, tolerance_s, unconfirmed_until }) {
   return [...contradictions.map((one) => ["bad", describe(one)]), ...late]
 }
 
-function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork) {
+function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork, excerpt) {
   const period = label("period", formatTime(started), formatEnd(started, ended))
   const anchors = found.timestamps.length && found.anchored === "none" ? [] : anchorItems(anchored, hasNetwork)
-  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
+  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...excerptTimes(excerpt), ...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
 }
 
 const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key))
@@ -100,16 +101,22 @@ function whoWasPresent(verdict, found, trail, everyone) {
     return ["plain", plainText(`${withNames(one.key, one)} ${label(hasAgreed ? "neverJoined" : "neverAgreed")}`)]
   })
   const outside = outsiders.length ? [paragraph(label("outsiders")), ...list(outsiders)] : []
-  const known = !everyone.length ? [] : [paragraph(label(trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
+  const known = !everyone.length ? [] : [paragraph(label(verdict.sealedDisclosures ? "excerptGuests" : trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
   const guests = list(keys.map((key) => describeGuest(key, found, trail?.guests.get(key))))
   return section("present", paragraph(keys.length ? label("guests", keys.length) : label("noGuests")), ...guests, ...outside, ...known, paragraph(label("bystanders")))
 }
 
+/** A guest may have joined or left at a withheld time, so an excerpt's trail gives names but no periods. */
+function whoWasPresentInExcerpt(verdict, found, trail, everyone) {
+  const keys = everyone.filter((key) => found.guests.includes(key) || trail.guests.get(key).visits.length)
+  return whoWasPresent(verdict, found, { guests: new Map(keys.map((key) => [key, { names: trail?.guests.get(key)?.names ?? [] }])) }, keys)
+}
+
 /** Lists what the recording lacks, and last what the recorder noted without losing anything. */
-function missingItems({ manifest, deletion, withChunks }, found, trail) {
+function missingItems({ manifest, deletion, withChunks, sealedDisclosures }, found, trail) {
   const sentences = []
   if (deletion) sentences.push([label("deleted", formatTime(deletion.at)), ...(deletion.reason ? [label("deletedWhy", deletion.reason)] : [])].join(" "))
-  else if (!withChunks) sentences.push(label("recordsOnly"))
+  else if (!withChunks && !sealedDisclosures) sentences.push(label("recordsOnly"))
   if (!manifest.complete) sentences.push(`${label("ended")}: ${manifest.reason}`)
   for (const event of trail?.unobserved ?? []) sentences.push(`${formatTime(event.t)}: ${describeEntry({ event })}`)
   if (trail?.dropped) sentences.push(describeEntry({ event: { k: "dropped", n: trail.dropped } }))
@@ -156,18 +163,20 @@ function technicalDetails({ handover, manifest }, found, isTrusted, everyone) {
   return folded(label("details"), table(rows), ...titledList("streamGaps", "plain", manifest.gaps.map(describeGap)), ...titledList("proven", "good", found.proven.map(translate)), ...titledList("notProven", "open", open))
 }
 
-function howToWatch(verdict) {
-  if (isPlayable(verdict)) return [createElement("p", "", { className: "screen" }, createElement("a", label("watch"), { href: "#watch" }))]
+function howToWatch(verdict, excerpt) {
+  const action = excerpt ? "watchExcerpt" : verdict.sealedDisclosures ? "unlockExcerpt" : "watch"
+  if (isPlayable(verdict)) return [createElement("p", "", { className: "screen" }, createElement("a", label(action), { href: "#watch" }))]
   return verdict.withChunks ? [paragraph(label(verdict.handover ? "forIdentity" : "notPlayable"))] : []
 }
 
 /**
  * Returns the `tone` of a bundle's report, its `opening` part, which ends with the signer, and the `rest`, which is null
  * if there is no signer to compare. `match` names the note on the `expected` fingerprint or key.
- * `trail` and `failure` are known only after the passphrase was entered.
+ * `excerpt`, `trail`, `tailsMatch` and `failure` are known only after the passphrase was entered.
  */
-export function bundleReport(file, verdict, { expected, hasNetwork, trail, failure }) {
-  const found = verdictToJson(verdict)
+export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, trail, tailsMatch, failure }) {
+  const isExcerpt = Boolean(verdict.sealedDisclosures)
+  const found = verdictToJson(isExcerpt ? { ...verdict, notProven: notProvenBy(excerpt, verdict) } : verdict)
   const brief = (tone, heading, ...content) => ({ tone, opening: [createElement("h2", label(heading)), ...content], rest: null })
   if (file.failure) {
     const { problem, detail } = file.failure
@@ -180,15 +189,21 @@ export function bundleReport(file, verdict, { expected, hasNetwork, trail, failu
   const [tone, heading, why, match] = judge(found.signer, expected)
   const isTrusted = tone === "good"
   const isMisdated = found.times.contradictions.length > 0
-  const summary = [...(isMisdated ? [label("misdatedWhy")] : []), label(why), completeness(verdict, trail), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const [headline, ...explanation] = isExcerpt
+    ? [...excerptVerdict(excerpt, heading, isPlayable(verdict)), ...(verdict.manifest.gaps.length ? [gapSummary(verdict.manifest)] : [])]
+    : [label(isMisdated && tone !== "bad" ? "misdated" : heading), label(why), completeness(verdict, trail)]
+  const summary = [...(isMisdated ? [label("misdatedWhy")] : []), ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
+  if (tailsMatch) changes.push(["good", label("tailsMatch")])
+  if (isExcerpt) changes.push(...excerptItems(excerpt))
+  const isOpen = verdict.anchored.untrusted || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
   return {
     match,
-    tone: isMisdated ? "bad" : isTrusted && verdict.anchored.untrusted ? "open" : tone,
-    opening: [createElement("h2", label(isMisdated && tone !== "bad" ? "misdated" : heading)), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict), whoRecorded(found.signer, expected, "who")],
+    tone: isMisdated ? "bad" : isTrusted && isOpen ? "open" : tone,
+    opening: [createElement("h2", headline), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
     rest: [
-      when(verdict, found, hasNetwork),
-      whoWasPresent(verdict, found, trail, everyone),
+      when(verdict, found, hasNetwork, excerpt),
+      isExcerpt ? whoWasPresentInExcerpt(verdict, found, trail, everyone) : whoWasPresent(verdict, found, trail, everyone),
       ...titledList("policy", "plain", found.policy ?? []),
       section("missing", ...list([...changes, ...missingItems(verdict, found, trail)])),
       whatToTrust(verdict, found, isTrusted),

@@ -164,6 +164,33 @@ const LABELS = {
     trustGuests: "That each guest's key was used by the person you assume, and that this person looked at the screen.",
     details: "Technical details",
     more: (count) => counted(count, "further entry", "further entries"),
+    tailsMatch: "The decrypted content matches every hash that was signed during the recording, so no excerpt can differ from it.",
+
+    // An excerpt
+    span: (first, last) => `${first} to ${last}`,
+    excerpt: (spans, length) => `Excerpt: ${spans} of ${length}, unchanged`,
+    excerptLocked: "Excerpt: its content has not been checked",
+    excerptWrongSigner: "Excerpt, signed with a different key than you expect",
+    excerptWhy: "This file shows only part of a recording. It proves nothing about what happened in the rest.",
+    excerptUnlock: "Enter the passphrase to check the content and to see which part it is.",
+    excerptForIdentity: "It is encrypted for a recipient's own Lucid key. That recipient can check it with lucid-node verify FILE --excerpt.",
+    excerptConfirmed: "The signer has the fingerprint that you entered.",
+    excerptUnconfirmed: "The signer is not confirmed: ask the owner for their fingerprint by phone.",
+    excerptUnchanged: "Everything that this excerpt shows matches the records that were signed during the recording.",
+    spanRecorded: (span, period) => `The part ${span} was recorded ${period}.`,
+    excerptDamaged: (reason) => `The excerpt has been changed or damaged (${reason}). Its content proves nothing. Ask the sender for a new copy.`,
+    excerptGuests: "These are the guests of the whole recording. The excerpt need not show when they came and left. Nobody has verified their names.",
+    streamNames: ["Picture", "Audit trail", "Sound"],
+    nothingShown: "nothing",
+    withheld: (spans) => `Withheld: ${spans}`,
+    eventsWithheld: (length) => `The audit trail is withheld for ${length}`,
+    legend: "Grey bars mark where the picture is withheld.",
+    withheldHere: { 1: "The audit trail is withheld here.", 2: "The sound is withheld here." },
+    unlockExcerpt: "Enter the passphrase",
+    watchExcerpt: "Watch the excerpt",
+    provingExcerpt: (percent) => `Checking the excerpt: ${percent} %`,
+    skipWithheld: "Skip the withheld part",
+    backToExcerpt: "Back to the start of the excerpt",
 
     // The remarks
     remarks: "The owner's remarks (not proven)",
@@ -362,6 +389,33 @@ const LABELS = {
     trustGuests: "Dass der Schlüssel jedes Gastes von der vermuteten Person benutzt wurde und dass diese auf den Bildschirm gesehen hat.",
     details: "Technische Einzelheiten",
     more: (count) => counted(count, "weiterer Eintrag", "weitere Einträge"),
+    tailsMatch: "Der entschlüsselte Inhalt passt zu allen während der Aufzeichnung signierten Hashwerten. Kein Auszug kann daher von ihm abweichen.",
+
+    // An excerpt
+    span: (first, last) => `${first} bis ${last}`,
+    excerpt: (spans, length) => `Auszug: ${spans} von ${length}, unverändert`,
+    excerptLocked: "Auszug: Der Inhalt wurde nicht geprüft",
+    excerptWrongSigner: "Auszug, mit einem anderen Schlüssel signiert als erwartet",
+    excerptWhy: "Diese Datei zeigt nur einen Teil einer Aufzeichnung. Über das Geschehen im Rest beweist sie nichts.",
+    excerptUnlock: "Geben Sie die Passphrase ein, um den Inhalt zu prüfen und zu sehen, um welchen Teil es sich handelt.",
+    excerptForIdentity: "Sie ist für den Lucid-Schlüssel eines Empfängers verschlüsselt. Dieser kann sie mit lucid-node verify FILE --excerpt prüfen.",
+    excerptConfirmed: "Der Unterzeichner hat den von Ihnen eingegebenen Fingerabdruck.",
+    excerptUnconfirmed: "Der Unterzeichner ist nicht bestätigt: Fragen Sie den Eigentümer am Telefon nach seinem Fingerabdruck.",
+    excerptUnchanged: "Alles, was dieser Auszug zeigt, passt zu den Angaben, die während der Aufzeichnung signiert wurden.",
+    spanRecorded: (span, period) => `Der Teil ${span} wurde ${period} aufgezeichnet.`,
+    excerptDamaged: (reason) => `Der Auszug wurde verändert oder beschädigt (${reason}). Sein Inhalt beweist nichts. Bitten Sie den Absender um eine neue Kopie.`,
+    excerptGuests: "Dies sind die Gäste der gesamten Aufzeichnung. Wann sie kamen und gingen, zeigt der Auszug nicht unbedingt. Ihre Namen hat niemand geprüft.",
+    streamNames: ["Bild", "Aktivitätsprotokoll", "Ton"],
+    nothingShown: "nichts",
+    withheld: (spans) => `Zurückgehalten: ${spans}`,
+    eventsWithheld: (length) => `Das Aktivitätsprotokoll ist für ${length} zurückgehalten`,
+    legend: "Graue Balken zeigen, wo das Bild zurückgehalten ist.",
+    withheldHere: { 1: "Das Aktivitätsprotokoll ist hier zurückgehalten.", 2: "Der Ton ist hier zurückgehalten." },
+    unlockExcerpt: "Passphrase eingeben",
+    watchExcerpt: "Auszug ansehen",
+    provingExcerpt: (percent) => `Der Auszug wird geprüft: ${percent} %`,
+    skipWithheld: "Zurückgehaltenen Teil überspringen",
+    backToExcerpt: "Zurück zum Anfang des Auszugs",
 
     // The remarks
     remarks: "Anmerkungen des Eigentümers (nicht nachgewiesen)",
@@ -416,6 +470,15 @@ const LABELS = {
 // A statement without `en` is shown as it is. Those about the chain's finality have a fixed wording in the protocol's
 // test vectors, so the page explains them in plainer words.
 const STATEMENTS = {
+  "what happened in the withheld parts": {
+    de: "was in den zurückgehaltenen Teilen geschah",
+  },
+  "that the excerpt is decoded with the settings in force at the time: it does not start at a cut point": {
+    de: "dass der Auszug mit den damals geltenden Einstellungen dekodiert wird: Er beginnt nicht an einem Schnittpunkt",
+  },
+  "the recording's length, its gaps, where #:# lies, and that nothing is missing between its chunks: these were signed after the recorder had stopped": {
+    de: "die Länge der Aufzeichnung, ihre Lücken, wo #:# liegt und dass zwischen ihren Teilen nichts fehlt: Diese Angaben wurden erst nach dem Ende des Aufzeichnungsprogramms signiert",
+  },
   "that the session's opening existed no later than #-#-# #:#:# UTC, according to a timestamp authority": {
     de: "dass der Beginn der Sitzung laut einem Zeitstempeldienst spätestens am #-#-# um #:#:# UTC existierte",
   },

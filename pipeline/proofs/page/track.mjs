@@ -6,7 +6,7 @@ import { join } from "./cbor.mjs"
 import { nextTask } from "./dom.mjs"
 import { lettersOf } from "./repacked.mjs"
 
-const BOX_BYTES_MAX = 2 ** 26
+export const BOX_BYTES_MAX = 2 ** 26
 const INDEX_STEP_BYTES = 2 ** 23
 /** Keyframes that follow each other more closely are not indexed. In the sound, every fragment is one. */
 const INDEX_SPACING_MS = 1000
@@ -53,10 +53,10 @@ function timingOf(fragment, defaults) {
 export class Cursor {
   #held = { start: 0, plain: new Uint8Array() }
 
-  constructor(recording, stream) {
+  constructor(recording, stream, chunks = recording.chunksOf(stream)) {
     let size = 0
     this.recording = recording
-    this.places = recording.chunksOf(stream).map((chunk) => ({ chunk, start: size, end: (size += chunk.plain) }))
+    this.places = chunks.map((chunk) => ({ chunk, start: size, end: (size += chunk.plain) }))
     this.size = size
   }
 
@@ -107,7 +107,7 @@ export class Track {
   /** `zero` is the time since 1970 at which the player's clock starts. */
   constructor(recording, stream, zero) {
     Object.assign(this, { recording, stream, zero })
-    this.gaps = recording.manifest.gaps.filter((gap) => gap.stream === stream)
+    this.gaps = [...recording.withheld, ...recording.manifest.gaps].filter((gap) => gap.stream === stream)
     this.#indexer = this.fragments(new Cursor(recording, stream), { offset: 0, number: 0 })
   }
 

@@ -43,7 +43,8 @@ export async function readTrail(recording, signal) {
   }
   trail.add(rest)
   // The signed manifest has every gap, even if the trail has lost its own note of one.
-  for (const gap of joinGaps(recording.manifest.gaps)) trail.entries.push({ event: { t: Number(gap.first), k: "gap" }, gap })
+  const withheld = recording.withheld.filter(({ stream }) => stream === AUDIT)
+  for (const gap of [...joinGaps(recording.manifest.gaps), ...withheld]) trail.entries.push({ event: { t: Number(gap.first), k: "gap" }, gap })
   trail.entries.sort((a, b) => a.event.t - b.event.t)
   return trail
 }
@@ -61,7 +62,7 @@ class Trail {
   #input = null
 
   add(line) {
-    if (!line) return
+    if (!line.trim()) return // padding
     let event = null
     try {
       event = JSON.parse(line)

@@ -1,8 +1,10 @@
 // The part of the page that asks for the passphrase, and then shows the recording with its audit trail.
-import { AUDIT } from "./archive.mjs"
-import { DamagedChunkError, passphraseRecipients, unlock } from "./decryption.mjs"
+import { firstFrameTime } from "./bundle.mjs"
+import { MalformedError } from "./cbor.mjs"
+import { DamagedChunkError, passphraseRecipients, Recording, unlock } from "./decryption.mjs"
 import { byId, nextTask } from "./dom.mjs"
 import { EventList } from "./event_list.mjs"
+import { Excerpt } from "./excerpt.mjs"
 import { describeFailure, Player, zeroOf } from "./player.mjs"
 import { showRemarks } from "./remarks.mjs"
 import { label } from "./texts.mjs"
@@ -11,7 +13,7 @@ import { readTrail } from "./trail.mjs"
 let current = new AbortController()
 
 /** Returns whether the page can play a bundle with this verdict. */
-export const isPlayable = (verdict) => verdict.kind !== "visit" && !verdict.faults.length && verdict.withChunks && passphraseRecipients(verdict).length > 0
+export const isPlayable = (verdict) => verdict.kind !== "visit" && !verdict.faults.length && Boolean(verdict.withChunks || verdict.sealedDisclosures) && passphraseRecipients(verdict).length > 0
 
 /** Stops playback and removes everything that was decrypted. */
 export function stopWatching() {
@@ -22,7 +24,7 @@ export function stopWatching() {
   showRemarks()
 }
 
-/** Asks for the passphrase of a playable bundle. `onLearned` gets the `trail`, and a `failure` if a chunk is bad. */
+/** Asks for the passphrase of a playable bundle. `onLearned` gets the proved `excerpt` if it is one, the `trail`, and then `tailsMatch` or a `failure`. */
 export function offerToWatch(verdict, onLearned) {
   current = new AbortController()
   const { signal } = current
@@ -35,18 +37,43 @@ export function offerToWatch(verdict, onLearned) {
     Object.assign(status, { className: "", textContent: label("unlocking") })
     await nextTask()
     let problem = "wrongPassphrase"
-    const recording = await unlock(verdict, field.value).catch(() => void (problem = "noMemory"))
+    const secret = await unlock(verdict, field.value).catch(() => void (problem = "noMemory"))
     if (signal.aborted) return
-    isBusy = false
-    if (!recording) {
+    if (!secret) {
+      isBusy = false
       Object.assign(status, { className: "bad", textContent: label(problem) })
       return field.select()
     }
     field.value = ""
-    await watch(recording, signal, onLearned)
+    const recording = verdict.sealedDisclosures ? await proveExcerpt(verdict, secret, signal, onLearned) : new Recording(verdict, secret)
+    if (recording) await watch(recording, signal, onLearned)
   }
   form.addEventListener("submit", submit, { signal })
+  byId("watched").textContent = label(verdict.sealedDisclosures ? "watchExcerpt" : "watch")
   form.hidden = byId("watch").hidden = false
+}
+
+/** Returns the excerpt once all its content is proved, or null. */
+async function proveExcerpt(verdict, secret, signal, onLearned) {
+  const progress = async (fraction) => {
+    signal.throwIfAborted()
+    byId("unlocking").textContent = label("provingExcerpt", Math.round(100 * fraction))
+    await nextTask()
+  }
+  try {
+    const excerpt = await Excerpt.prove(verdict, secret, progress)
+    signal.throwIfAborted()
+    onLearned({ excerpt })
+    byId("result").scrollIntoView() // the verdict has changed
+    return excerpt
+  } catch (error) {
+    if (signal.aborted) return null
+    const failure = error instanceof MalformedError ? label("excerptDamaged", error.message) : describeFailure(error)
+    byId("unlock").hidden = true
+    byId("failure").textContent = failure
+    if (error instanceof MalformedError) onLearned({ failure })
+    return null
+  }
 }
 
 async function watch(recording, closed, onLearned) {
@@ -59,6 +86,7 @@ async function watch(recording, closed, onLearned) {
     byId("failure").textContent = describeFailure(error)
     if (error instanceof DamagedChunkError) onLearned({ failure: describeFailure(error) })
   }
+  const isWhole = recording instanceof Recording
   let [player, list] = [null, null]
   byId("unlock").hidden = true
   byId("screen").hidden = false
@@ -67,7 +95,7 @@ async function watch(recording, closed, onLearned) {
     if (closed.aborted) return
     player = new Player(recording, zero, { signal: playback.signal, onTime: (time) => list?.follow(time), onFailure })
     byId("stage").hidden = false
-    byId("play").focus()
+    byId("play").focus({ preventScroll: !isWhole })
   } catch (error) {
     onFailure(error)
   }
@@ -77,14 +105,17 @@ async function watch(recording, closed, onLearned) {
     byId("stage").scrollIntoView({ block: "nearest" })
   }
   // Bookmarks count from the first picture or sound, as the web UI's player does. This player counts from the opening.
-  const origin = recording.chunks.reduce((least, { stream, first }) => (stream === AUDIT ? least : Math.min(least, Number(first))), Infinity)
-  showRemarks(recording.opening.session, recording, player && { firstFrame: origin - player.zero, seek: (position) => onChoose(player.zero + position) })
+  if (isWhole) showRemarks(recording.opening.session, recording, player && { firstFrame: firstFrameTime(recording) - player.zero, seek: (position) => onChoose(player.zero + position) })
   try {
     const trail = await readTrail(recording, closed)
     if (closed.aborted) return
     onLearned({ trail }) // first, because the report numbers the guests
     list = new EventList(trail, { signal: closed, onChoose })
     byId("trail").hidden = false
+    if (!isWhole) return
+    await player?.indexed // it opens the video's chunks anyway
+    await recording.checkTails(closed)
+    if (!closed.aborted) onLearned({ tailsMatch: true })
   } catch (error) {
     if (closed.aborted) return
     onFailure(error)
