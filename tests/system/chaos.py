@@ -41,6 +41,7 @@ from node.backup.destinations.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home
+from node.network_spec.parameters import DEFAULT_RULES
 from node.objectstore.backends import DirectoryObjectStore
 from node.testbed.cli_runner import command
 from node.testbed.tor_network import NoTorNetworkError, TorNetwork, TorNode, tor_network
@@ -472,7 +473,7 @@ async def chaos(
 ) -> list[str]:
     """Run a network under faults, and return the violated guarantees. Without `tor`, use loopback."""
     with tempfile.TemporaryDirectory(prefix="ch", ignore_cleanup_errors=True) as name:
-        homes = Homes(Path(name), "" if tor is None else tor.torrc, patience_s=PATIENCE_S)
+        homes = Homes(Path(name), "" if tor is None else tor.torrc, rules=DEFAULT_RULES, patience_s=PATIENCE_S)
         async with AsyncExitStack() as until:
             net = Chaos(homes, seed, until, () if tor is None else tor.relays, enclosed=enclosed)
             is_finished = False

@@ -29,6 +29,7 @@ from typing import Any, Final
 import trio
 
 from node.network_spec.network_file import TIMINGS, Mode
+from node.network_spec.parameters import DEFAULT_RULES
 from node.testbed.tor_network import tor_network
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
@@ -271,7 +272,7 @@ def make_homes(folder: Path, torrc: str) -> None:
     """Create the nodes with mainnet's timing, in a child process that keeps their output out of the report."""
     script = (
         "import pathlib, sys; from tests.system.homes import Homes;"
-        "Homes(pathlib.Path(sys.argv[1]), sys.argv[2]).make([0, 1], *sys.argv[3:])"
+        f"Homes(pathlib.Path(sys.argv[1]), sys.argv[2], rules={DEFAULT_RULES}).make([0, 1], *sys.argv[3:])"
     )
     timing = [f"{name}={value}" for name, value in asdict(TIMINGS[Mode.MAINNET]).items() if value is not None]
     subprocess.run([sys.executable, "-P", "-c", script, str(folder), torrc, *timing], check=True, capture_output=True)
