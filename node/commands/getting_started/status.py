@@ -264,8 +264,8 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
             f"{format_count(status['chunks_owed'], 'chunk')} "
             "waiting for storage nodes"
         )
-        if status["running"]:
-            yield from (f"refused    {line}" for line in describe_refusals(status.get("refusals", {}), status["node"]))
+    if status["running"] and (status["replicas_owed"] or wanted < most):
+        yield from (f"refused    {line}" for line in describe_refusals(status.get("refusals", {}), status["node"]))
     for row in status["newest"]:
         copies = _copies(row, backups.protection(row), has_network=has_network)
         yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {copies}"

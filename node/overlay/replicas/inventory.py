@@ -182,8 +182,12 @@ class Inventory:
         return self._register.terms
 
     def copies_possible(self) -> int:
-        """Return the copies that our chunks can have: the network's number, or as many as its members allow."""
-        return min(self._register.copies_sought(self._me), self.count_storage_nodes())
+        """Return the copies that our chunks can have: the network's number, or as many as its members allow.
+
+        Full members lower it only as far as R, below which the owner must be warned.
+        """
+        with_space = self._register.lasting_copies(self._me, self._placing.full_members.recent(self._placing.slot))
+        return min(max(REPLICAS, with_space), self.count_storage_nodes())
 
     def audits_downloads(self, deposit: Deposit) -> bool:
         """Return whether this node checks that a chunk can be downloaded from its other holders."""

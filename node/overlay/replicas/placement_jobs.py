@@ -29,6 +29,7 @@ from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import valid_receipts
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.tenancy.full_members import FullMembers
 
 JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)
@@ -115,6 +116,7 @@ class PlacementJobs:
         """Watched chunks for which the last job found no holder."""
         self.refusals: dict[NodeId, OfferAnswer] = {}
         """The nodes that have denied space to our own chunks and accepted none since."""
+        self.full_members = FullMembers(limits, custodies.rows)
         self._full: dict[tuple[NodeId, NodeId], int] = {}
         """The smallest replica for which each candidate had no space in this epoch, by candidate and owner."""
         self._retry_at = NEVER
@@ -281,7 +283,8 @@ class PlacementJobs:
         deposit = self._custodies[key[0]].deposit
         self._full[peer, deposit.owner] = min(deposit.size, self._full.get((peer, deposit.owner), deposit.size))
         behind = [other for other in self._queued_for(peer) if self._known_full(self._custodies[other[0]], [peer])]
-        return self._next(now, key, *behind)
+        noted = self.full_members.note(peer, self.slot) if deposit.owner == self._me else []
+        return noted + self._next(now, key, *behind)
 
     def _queued_for(self, node: NodeId | None) -> list[JobKey]:
         return [key for key, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == node]

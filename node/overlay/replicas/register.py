@@ -2,7 +2,7 @@
 §4.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from consensus.ids import Network, NodeId
@@ -65,7 +65,7 @@ class PlacementRegistry:
         """Return whether a node may store an owner's replicas and is not leaving the network."""
         return holder != owner and holder not in self.policy.leaving and self.permits(owner, holder)
 
-    def lasting_copies(self, owner: NodeId, without: NodeId | None = None) -> int:
+    def lasting_copies(self, owner: NodeId, without: Container[NodeId] = ()) -> int:
         """Return how many copies of an owner's chunk the nodes that stay can hold, at most the network's number.
 
         Up to R every node counts, so that a pool is no reason to settle for fewer.
@@ -73,7 +73,7 @@ class PlacementRegistry:
         nodes = 0
         entities = {self.entity(owner)}
         for node, entity in self.entities.items():
-            if node != without and self.is_lasting(owner, node):
+            if node not in without and self.is_lasting(owner, node):
                 nodes += 1
                 entities.add(entity)
                 if len(entities) > self.terms.copies:
@@ -86,7 +86,7 @@ class PlacementRegistry:
 
     def handover_copies(self, owner: NodeId, holder: NodeId) -> int:
         """Return the copies that other nodes must have before a holder that needs the space releases its own."""
-        return max(REPLICAS, self.lasting_copies(owner, without=holder))
+        return max(REPLICAS, self.lasting_copies(owner, without=[holder]))
 
     @property
     def holders_max(self) -> int:

@@ -115,6 +115,23 @@ def test_full_member_is_not_offered_every_further_copy_in_every_epoch():
     assert copies(world, chunks) == {4}
 
 
+@pytest.mark.parametrize(("members", "full", "wanted"), [(4, 1, 3), (5, 1, 3), (6, 1, 4), (6, 3, 3), (7, 1, 5)])
+def test_full_members_lower_the_wanted_copies_to_three_at_least_until_they_have_space(members, full, wanted):
+    world, _ = filled(members, count=0)
+    sites = [world.sites[node_id(1 + number)] for number in range(full)]
+    for site in sites:
+        world.step(site, "on_command", 0, KeepAtMost(0))
+    chunk = world.place(OWNER, b"chunk")
+    run(world, world.limits.era_hours + 2)
+    world.restart(OWNER)
+    inventory = world.sites[OWNER].machine.inventory
+    assert inventory.copies_possible() == wanted
+    for site in sites:
+        world.step(site, "on_command", 0, KeepAtMost(FAST.quota_bytes))
+    run(world, world.limits.era_hours + 2)
+    assert inventory.copies_possible() == inventory.copies(chunk) == min(5, members - 1)
+
+
 def test_owner_may_fill_the_disks_of_a_club_in_which_everyone_stores_everything():
     world, _ = filled(6, count=0, quota_bytes=1000, owner_bytes=0)
     chunks = [world.place(OWNER, bytes([number]) * 100) for number in range(9)]

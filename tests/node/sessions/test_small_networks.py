@@ -9,8 +9,10 @@ import trio
 
 from consensus.encoding import encode
 from consensus.ids import Millis
+from node.commands.getting_started.status import _sessions
 from node.daemon.wiring import Daemon
 from node.health.monitor import OWED_MS, check_replicas_owed
+from node.sessions.protection import LEVELS
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import CopiesWanted, read_copies_wanted, stored_replication
 from node.wallet.vault import Secrets
@@ -93,3 +95,51 @@ def test_alert_names_its_cause_and_can_be_resolved(others: int, backs_up: bool, 
     }
     findings = [*check_replicas_owed(status, Millis(1 + age_ms), backs_up_chunks=backs_up)]
     assert [text in str(finding) for finding in findings] == ([] if text is None else [True])
+
+
+CLUB: Any = {
+    "running": True,
+    "node": "ab" * 32,
+    "network": "club",
+    "network_copies": 5,
+    "holders_current": 4,
+    "holders_outdated": 0,
+    "protection": dict.fromkeys(LEVELS, 0),
+    "sessions": 1,
+    "sessions_replicated": 1,
+    "sessions_missing": 0,
+    "replicas_owed": 0,
+    "newest": [],
+}
+
+
+@pytest.mark.parametrize(
+    ("wanted", "most", "replicated", "is_shown"),
+    [(2, 3, 0, True), (3, 3, 1, False), (3, 5, 0, False), (4, 5, 1, True), (5, 5, 1, False)],
+)
+def test_status_says_when_a_club_keeps_fewer_copies_than_its_network(wanted, most, replicated, is_shown) -> None:
+    status = CLUB | {"copies_wanted": wanted, "network_copies": most, "sessions_replicated": replicated}
+    lines = [line for line in _sessions(status, None) if line.startswith("copies")]
+    assert [f"{wanted} of each session" in line and f"up to {most} " in line for line in lines] == [True] * is_shown
+
+
+@pytest.mark.parametrize("wanted", [4, 5])
+def test_status_names_a_full_member_only_if_it_costs_a_copy(wanted: int) -> None:
+    lines = _sessions(CLUB | {"copies_wanted": wanted, "refusals": {"cd" * 32: "full"}}, None)
+    assert any(line.startswith("refused    by cdcd") for line in lines) == (wanted == 4)
+
+
+@pytest.mark.parametrize(
+    ("reason", "remedy"),
+    [
+        ("full", "ask for a larger offer"),
+        ("limited", "store allow abab"),
+        ("excluded", "network exclude --undo abab"),
+        ("not_contributing", "network admit abab"),
+    ],
+)
+def test_alert_names_the_refusing_member_and_the_remedy(reason: str, remedy: str) -> None:
+    status = CLUB | {"owed_since": 1, "chunks_owed": 4, "refusals": {"cd" * 32: reason}}
+    (finding,) = check_replicas_owed(status, Millis(2 + OWED_MS), backs_up_chunks=False)
+    assert "they were refused by cdcd" in finding.mend
+    assert remedy in finding.mend
