@@ -120,6 +120,8 @@ def of_leases(stage: LeaseStage, _recipe: Recipe) -> RunSubject:
         "departed owners": counts["owners_departed"],
         "shortages of space": counts["reclaimed"] + counts["reclaimed_early"] + counts["unplaced"],
     }
+    if stage.options["halt_d"]:
+        events["days with a halted chain"] = stage.measures.day - stage.measures.chain_days
     return RunSubject(len(stage.world.affected()), events)
 
 

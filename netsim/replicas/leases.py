@@ -26,14 +26,13 @@ from netsim.engine.seeds import derive
 from netsim.engine.world import Started, World
 from netsim.replicas import holder
 from netsim.replicas.durability import InvalidOptionsError
-from netsim.replicas.population import AT_ONCE
+from netsim.replicas.population import AT_ONCE, DAY_MS
 from node.overlay.machine import Command, Machine
 from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy, Stored, WithdrawChunk
-from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits
+from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replicas.register import ERAS_KEPT
 from node.overlay.replicas.tenancy.reclaim import ReplicaReclaimed
 
-DAY_MS: Final = 24 * HOUR_MS
 MONTH_DAYS: Final = 30
 QUARTER_DAYS: Final = 90
 LISTED_DAYS: Final = 7
@@ -171,6 +170,10 @@ def _replicas(chunk: Digest) -> dict[Digest, bytes]:
     return {segment_root(data): data for data in (holder.replica(chunk, j) for j in range(REPLICAS))}
 
 
+def _departures_by(day: int, members: int, monthly_percent: float) -> int:
+    return int(day * members * monthly_percent // (100 * MONTH_DAYS))
+
+
 def daily_limits(terms: StorageTerms, disk_chunks: int, challenge_days: int) -> ReplicateLimits:
     """Return the replication limits for epochs of a day, and disks that hold `disk_chunks` replicas."""
     return ReplicateLimits(
@@ -223,15 +226,11 @@ class LeaseStage:
             if owner.up and (day + 7 * owner.index) % QUARTER_DAYS == 0:
                 self._record(owner)
         self._travel()
-        while self.counts["owners_departed"] < day * len(self._owners) * options["owners_leaving"] // (
-            100 * MONTH_DAYS
-        ):
+        while self.counts["owners_departed"] < _departures_by(day, len(self._owners), options["owners_leaving"]):
             self.counts["owners_departed"] += 1
             network.depart(self._owners.popleft())
             self._owners.append(network.add_node(is_holder=False))
-        while self.counts["holders_departed"] < day * len(network.holders) * options["departures"] // (
-            100 * MONTH_DAYS
-        ):
+        while self.counts["holders_departed"] < _departures_by(day, len(network.holders), options["departures"]):
             self.counts["holders_departed"] += 1
             network.depart(network.holders[0])
             network.add_node(is_holder=True)

@@ -122,7 +122,10 @@ def weigh_loss(runs: Sequence[Mapping[str, Any]]) -> RateFinding:
         sentence += ". Only the count covers a fault plan"
     elif (repairs := sum(run["repairs"] for run in runs)) < REPAIRS_NEEDED:
         sentence += f". The formula requires {REPAIRS_NEEDED} repairs, but has {repairs or 'none'}"
-    elif ACCURACY * sum(_weighted(runs, "lost_a_year_closed_form")) > target:
+    elif (formula := sum(_weighted(runs, "lost_a_year_closed_form"))) > target:  # more samples cannot confirm it
+        doubt = f"The formula misses the target, but by less than its accuracy, a factor of {ACCURACY}"
+        return RateFinding(INCONCLUSIVE, f"{sentence}. {doubt}: raise copies or target_ppm")
+    elif ACCURACY * formula > target:
         sentence += f". The formula confirms only a target that is {ACCURACY} times its value"
     fix = "raise --minutes, chunks or --seeds, or check only the other invariants with --option target_ppm=0"
     return RateFinding(INCONCLUSIVE, f"{sentence}. Too few samples: {fix}")
