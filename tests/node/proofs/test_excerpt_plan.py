@@ -1,0 +1,196 @@
+"""What an excerpt discloses, as found in its decrypted blocks."""
+
+import random
+from dataclasses import replace
+from functools import cache
+
+import pytest
+
+from node.exits import ErrorId, UnavailableError, UsageError
+from node.proofs.excerpt_cuts import StreamCuts
+from node.proofs.excerpt_plan import ExcerptLimit, plan_excerpt
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.value_parsers import InvalidValueError
+from pipeline.excerpts.container import read_excerpt, write_excerpt
+from pipeline.excerpts.content import open_excerpt
+from pipeline.proofs.handover_record import Recipient
+from pipeline.proofs.manifest import Closer
+from pipeline.sources.activity.audit_buffer import line
+from pipeline.stream import Stream
+from tests.node.proofs.long_recordings import FIRST_FRAME_MS, ORIGIN, markers, opened, record_desktop
+from tests.pipeline.sessions import archived, keys, retold
+
+pytestmark = pytest.mark.component
+SECONDS = 150
+SOUND_FRAME_MS = 22
+
+
+@cache
+def random_recording(seed, cut_points=True):
+    rng = random.Random(seed)
+    pause = rng.randrange(10, SECONDS - 30)
+    made = record_desktop(
+        seed,
+        SECONDS,
+        key_s=rng.choice((7, 13, 30)),
+        chunk_s=rng.randrange(35, 80),
+        resize_s=rng.randrange(10, SECONDS),
+        pause_s=(pause, pause + rng.randrange(20)),
+        cut_points=cut_points,
+    )
+    return made if cut_points else without_closing_tails(made, made.chunks)
+
+
+def without_closing_tails(made, chunks, **manifest):
+    closing = {(chunk.stream, chunk.index, chunk.plain) for chunk in chunks}
+    heads = [
+        replace(head, tails=tuple(tail for tail in head.tails if (tail.stream, tail.index, tail.size) not in closing))
+        for head in made.heads
+    ]
+    return retold(made, heads=heads, ended=made.manifest.ended, **manifest)
+
+
+def planned(made, include=(), withhold=()):
+    return plan_excerpt(opened(made), made.manifest, ExcerptSelection(include, withhold))
+
+
+def decrypted(made, plan):
+    """Export and verify an excerpt. Return every block that its auditor can read, including what no player shows."""
+    secret = bytes(range(32))
+    recipients = [Recipient(bytes(32), 0, 0, b"", bytes(80))]
+    records = archived(made.records())
+    file = b"".join(
+        write_excerpt(
+            records, plan.ranges, keys(made.terms), opened(made).decrypt_chunk, lambda _: recipients, lambda _: secret
+        )
+    )
+    sealed = read_excerpt(memoryview(file))
+    assert open_excerpt(sealed, secret).runs == plan.content.runs
+    disclosures = [sealed.decrypt(chunk, secret) for chunk in sealed.files]
+    readable = file + b"".join(each.key + each.blocks + each.siblings for each in disclosures)
+    for key in (made.terms.secret, *(keys(made.terms).chunk(chunk.stream, chunk.index).key for chunk in made.chunks)):
+        assert key not in readable
+    return readable
+
+
+def is_within(at, spans):
+    return any(start <= at < end for start, end in spans)
+
+
+def leaks(made, plan, include, withhold):
+    """Return the streams of which the export has a secret from outside the chosen times."""
+    readable = decrypted(made, plan)
+    leaking = set()
+    for stream in Stream:
+        whole = b"".join(opened(made).plain(stream))
+        disclosed = markers(stream, readable)
+        inner = [(start + 1, end - 1) for start, end in plan.disclosed[stream]]  # sound times are rounded twice
+        assert {at for at in markers(stream, whole) if is_within(at, inner)} <= disclosed
+        for start, stop in plan.ranges.get(stream, ()):
+            if ExcerptLimit.EDGES in plan.limits and b"moof" not in whole[start:stop]:
+                disclosed -= markers(stream, whole[max(0, start - 1023) : stop + 1023])
+        reach = (-SOUND_FRAME_MS, 0, 2 * SOUND_FRAME_MS) if stream is Stream.SOUND else (0,)
+        times = {max(0, at + offset) for at in disclosed for offset in reach}
+        if any(is_within(at, withhold) or (include and not is_within(at, include)) for at in times):
+            leaking.add(stream)
+    return leaking
+
+
+def random_spans(rng, count, longest_s):
+    step = rng.choice((1, 500, 10_000))  # the coarser ones hit frames and cut points exactly
+    starts = [rng.randrange(0, 1000 * SECONDS, step) for _ in range(count)]
+    return tuple((start, start + rng.randrange(step, 1000 * longest_s, step)) for start in starts)
+
+
+@pytest.mark.parametrize("cut_points", [True, False])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 7))])
+def test_no_withheld_secret_is_in_the_decrypted_export(seed, cut_points):
+    made, rng = random_recording(seed, cut_points), random.Random(seed)
+    exported = 0
+    for _ in range(16):
+        include, withhold = random_spans(rng, rng.randrange(3), 120), random_spans(rng, rng.randrange(4), 25)
+        try:
+            plan = planned(made, include, withhold)
+        except UsageError:
+            continue
+        except UnavailableError:
+            assert not cut_points
+            continue
+        assert leaks(made, plan, include, withhold) == set(), (include, withhold)
+        assert bool(plan.limits) != cut_points
+        exported += 1
+    assert exported >= 3
+
+
+def test_secrets_are_found_if_cuts_round_outwards(monkeypatch):
+    inwards = StreamCuts.ranges
+    monkeypatch.setattr(StreamCuts, "ranges", lambda cuts, since, until: inwards(cuts, since, until + 15_000))
+    made, include = random_recording(0), ((0, 31_000),)
+    assert leaks(made, planned(made, include), include, ()) == set(Stream)
+
+
+def test_every_byte_of_a_new_recording_can_be_proved():
+    made = random_recording(0)
+    plan = planned(made)
+    assert (plan.size, plan.withheld) == (sum(chunk.plain for chunk in made.chunks), ())
+
+
+def test_only_the_chunks_of_the_span_are_decrypted():
+    made, read = record_desktop(seconds=100, key_s=10, chunk_s=20), set()
+    recording = replace(opened(made), read=lambda chunk: read.add(chunk) or made.read(chunk))
+    plan = plan_excerpt(recording, made.manifest, ExcerptSelection(((48_000, 72_000),)))
+    assert any(not chunk.plain for chunk in made.chunks if chunk.stream is not Stream.AUDIT)  # it must not move 0:00
+    assert plan.headline == "Excerpt: 0:50 to 1:10 of 1:40"
+    assert {chunk.index for chunk in read if chunk.stream is not Stream.AUDIT} == {2, 3}
+    assert all(chunk.last >= ORIGIN + 50_000 for chunk in read)
+
+
+def test_events_that_refer_to_withheld_times_are_left_out():
+    def receipt(at, first, digest):
+        return at, line("seen", ORIGIN + at, first=FIRST_FRAME_MS + first, last=FIRST_FRAME_MS + at, digest=digest)
+
+    late = 65_000, line("key", ORIGIN + 29_500, w=500, n={"withheld keys": 1})
+    events = [receipt(45_000, 29_500, "withheld frames"), receipt(55_000, 30_000, "disclosed frames"), late]
+    made = record_desktop(seconds=80, events=events)
+    readable = decrypted(made, planned(made, withhold=((0, 30_000),)))
+    assert b"disclosed frames" in readable
+    assert b"withheld" not in readable
+
+
+@pytest.mark.parametrize("cut_points", [True, False])
+def test_span_that_rounds_to_nothing_names_a_usable_one(cut_points):
+    made = random_recording(0, cut_points)
+    for start in range(1_100, 1000 * SECONDS, 18_500):
+        with pytest.raises(UsageError) as refusal:
+            planned(made, ((start, start + 300),))
+        assert refusal.value.error_id is ErrorId.EXCERPT_TOO_SHORT
+        assert planned(made, (parse_span("{start}-{end}".format_map(refusal.value.error_values)),)).size
+
+
+def test_unsigned_end_of_a_crashed_recording_is_left_out():
+    made = record_desktop(seconds=55)
+    crashed = without_closing_tails(made, made.chunks, closer=Closer.IDENTITY, complete=False, reason="it crashed")
+    plan = planned(crashed)
+    assert (plan.withheld, plan.limits) == (((20_000, 55_000),), (ExcerptLimit.UNPROVED,))
+    assert plan.records.notes == ("it crashed",)
+    assert leaks(crashed, plan, (), plan.withheld) == set()
+    assert planned(crashed, ((0, 15_000),)).limits == ()
+    with pytest.raises(UnavailableError, match="no signed hash"):
+        planned(retold(made, heads=[replace(head, tails=()) for head in made.heads], ended=made.manifest.ended))
+
+
+@pytest.mark.parametrize("text", ["0:00-1:30", "0-90s", " start to 1m30s ", "0:00:00 – 1:30.0", "0s..1.5 min"])
+def test_spellings_of_a_span(text):
+    assert parse_span(text) == (0, 90_000)
+
+
+@pytest.mark.parametrize("text", ["", "1:30", "10-12", "6.40-7.10", "2:00-1:00", "1:00-1:00", "1:00-", "1:70-2:00"])
+def test_mistyped_span_is_refused(text):
+    with pytest.raises(InvalidValueError):
+        parse_span(text)
+
+
+@pytest.mark.parametrize("spans", [(1, 2), ((2, 1),), ((-1, 5),), ((1.5, 3),), "1:00-2:00", None])
+def test_malformed_selection_is_refused(spans):
+    with pytest.raises(UsageError, match="withhold"):
+        ExcerptSelection(withhold=spans)
