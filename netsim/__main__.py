@@ -198,16 +198,18 @@ def _run_and_report(
 
 
 def _network_options(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
-    """Return a network file's consensus parameters as options. A path in a scenario file is relative to that file."""
+    """Return a network file's settings as options. A path in a scenario file is relative to that file."""
     file = Path(asked) if asked else beside / written if written else None
     if file is None:
         return {}
-    if not KINDS[base.kind].has_slots:
+    has_slots = KINDS[base.kind].has_slots
+    if not has_slots and "copies" not in base.options:
         raise UnknownScenarioError(
             f"{base.name} does not simulate consensus, so the parameters in {file} have no effect: "
             "omit the network file"
         )
-    options = network_rules.options_of(file)
+    options = network_rules.options_of(file) if has_slots else {}
+    options |= {key: value for key, value in network_rules.storage_options_of(file).items() if key in base.options}
     if "rules" in base.options:
         options |= network_rules.version_options_of(file)
     return {key: str(value) for key, value in options.items()}

@@ -120,7 +120,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
     command.add_argument(
         "--network",
         metavar="FILE",
-        help="use the consensus parameters and rules of this network file (default: mainnet's parameters)",
+        help="use the parameters, rules, copies and lease of this network file (default: mainnet's parameters)",
     )
     command.add_argument(
         "--nodes",

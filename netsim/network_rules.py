@@ -14,6 +14,7 @@ from netsim.catalogue import UnknownScenarioError
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, create_command, differences, fitted
+from node.network_spec.storage_terms import lease_ms
 from node.overlay.replicas.custody import ReplicateLimits
 
 NETWORK_FILE: Final = "lucid-network "
@@ -37,6 +38,13 @@ def version_options_of(file: Path) -> dict[str, int]:
         return {"rules": RULES_3}
     era = terms.rules_2_era
     return {"rules": RULES_2} if era == 0 else {"rules": RULES_1, "adoption_era": era or 0}
+
+
+def storage_options_of(file: Path) -> dict[str, int]:
+    """Return a network file's copies, and its lease in whole days. Raise UsageError or UnavailableError."""
+    terms = load(file)[1]
+    length_ms = lease_ms(terms)
+    return {"copies": terms.storage_terms.copies, "lease_d": max(1, length_ms // 86_400_000) if length_ms else 0}
 
 
 def rules_2_era_of(options: Mapping[str, int]) -> int | None:
@@ -69,8 +77,9 @@ def params_from_options(options: Mapping[str, int]) -> Params:
 
 
 def network_command(options: Mapping[str, int]) -> str:
-    """Return the `network create` command for the parameters and the rules with which a simulation starts."""
-    return create_command(params_from_options(options), options.get("rules", DEFAULT_RULES))
+    """Return the `network create` command for the parameters, rules and storage terms of a simulation."""
+    rules = options.get("rules", DEFAULT_RULES)
+    return create_command(params_from_options(options), rules, options.get("copies"), options.get("lease_d"))
 
 
 def epoch_ms(options: Mapping[str, int]) -> int:

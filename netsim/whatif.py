@@ -58,6 +58,8 @@ DEFAULT_COPIES: Final = named("durability").options["copies"]
 EPOCH_LEAST_MS: Final = HOUR_MS // 4
 """The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
+ALIASES: Final = {"copies": "replicas", "departures": "departure", "replace_d": "replace_days", "disks": "disk_failure"}
+"""The options of the durability scenario that a description accepts for its own keys."""
 
 
 class FieldRange(NamedTuple):
@@ -134,6 +136,12 @@ class NetworkDescription:
     def version(self) -> dict[str, int]:
         """The network's version of the rules as scenario options."""
         return network_rules.version_options_of(Path(self.network)) if self.network else {"rules": DEFAULT_RULES}
+
+    @property
+    def storage(self) -> dict[str, int]:
+        """The network's storage terms as scenario options."""
+        stated = network_rules.storage_options_of(Path(self.network)) if self.network else {}
+        return stated | {"copies": self.replicas}
 
     @property
     def copies(self) -> int:
@@ -217,6 +225,11 @@ def read(path: Path) -> NetworkDescription:
         table = {"network": path.name} if text.startswith(network_rules.NETWORK_FILE) else tomllib.loads(text)
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
+    for alias, key in ALIASES.items():
+        if alias in table:
+            if key in table:
+                raise UnknownScenarioError(f"{path}: {alias} is another name for {key}: remove one of them")
+            table[key] = table.pop(alias)
     spans = _keys()
     file = table.get("network", "")
     known = dict.fromkeys([*spans, *NAMES])

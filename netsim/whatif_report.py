@@ -66,7 +66,7 @@ def numbers(
         "seeds": [run["seed"] for run in next(iter(runs.values()))],
         "ok": not broken and is_decided,
         "doubts": doubts,
-        "network_create": network_command(network.rules | network.version),
+        "network_create": network_command(network.rules | network.version | network.storage),
         "broken": broken,
         "answers": [{**one._asdict(), "value": one.value._asdict()} for one in answers],
         "parts": [

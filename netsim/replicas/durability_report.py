@@ -9,6 +9,7 @@ from netsim.replicas.durability import DurabilityStage, challenge_epochs
 from netsim.replicas.loss_estimate import loss_numbers
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
+from node.console import format_count
 from node.overlay.expected_traffic import audit_traffic
 from node.overlay.replicas.custody import HOUR_MS
 
@@ -211,7 +212,10 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal."""
     return [
         f"durability, {numbers['nodes']} nodes, seed {numbers['seed']}: {outcome(numbers)}",
-        f"{numbers['chunk_years']} chunk-years of {numbers['chunks']} chunks, {numbers['departed']} departures",
+        (
+            f"{numbers['chunk_years']} chunk-years of {format_count(numbers['chunks'], 'chunk')}, "
+            f"{format_count(numbers['departed'], 'departure')}"
+        ),
         f"{numbers['events']:,} events in {numbers['wall_s']} s, {numbers['peak_mb']} MB",
         f"lost: {_counted(numbers)}",
         f"yearly loss by formula: {_by_formula(numbers)}",

@@ -174,6 +174,12 @@ def _series(curves: Mapping[str, Sequence[Mapping[str, Any]]], name: str, factor
     return tuple(series for series in (*lines, *dots, Series("95 % interval", "ranges", ends)) if series.points)
 
 
+def _value_axis(unit: str, series: Sequence[Series]) -> Axis:
+    """Return an axis from zero, or a logarithmic one if the smallest mean would look like zero on it."""
+    means = [value for one in series if one.kind != "ranges" for _, value in one.points]
+    return Axis(f"{unit} (log scale)", is_log=True) if 0 < 100 * min(means) < max(means) else Axis(unit, 0)
+
+
 def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     """Return one chart for each key metric, with its 95 % interval if there are several seeds."""
     option = numbers["option"]
@@ -182,19 +188,26 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
     curves = _curves(numbers)
     charts = []
     for number, (name, metric) in enumerate(_metrics(numbers).items(), 1):
-        known = [point for point in numbers["points"] if name in point["figures"]]
+        measured = {
+            others: known
+            for others, points in curves.items()
+            if (known := [point for point in points if name in point["figures"]])
+        }
+        known = max(measured.values(), key=len)  # the caption compares runs that differ in one setting
         first, last = (
             f"{metric.format(point['figures'][name]['mean'])} at {describe(point['settings'])}"
             + ("" if point["verdict"] == HELD else f" ({point['verdict']})")
             for point in (known[0], known[-1])
         )
         groups = {metric.unit: _series(curves, name, metric.factor)}
-        if len(curves) > 1 and (len(groups[metric.unit]) > COLOURS or len(numbers["axes"]) > 2):
+        is_crowded = len(groups[metric.unit]) > COLOURS or len(numbers["axes"]) > 2
+        # Without one of the curves, the others would change their colours or lose their legend.
+        if len(curves) > 1 and (is_crowded or len(measured) < len(curves)):
             groups = {
                 f"{metric.unit}, with {others}": _series({"": points}, name, metric.factor)
                 for others, points in curves.items()
             }
-        panels = tuple(Panel(axis, Axis(unit, 0), series) for unit, series in groups.items() if series)
+        panels = tuple(Panel(axis, _value_axis(unit, series), series) for unit, series in groups.items() if series)
         charts.append(
             Figure(f"sweep-{number}", metric.title, f"{metric.title} ({metric.unit}): {first}; {last}", panels)
         )

@@ -21,8 +21,10 @@ from consensus.params import (
     bounds,
     validate_params,
 )
+from consensus.replicas.placement import REPLICAS
 from node.exits import UsageError
-from node.network_spec.network_file import Mode, Timing
+from node.network_spec.network_file import LEASE_DAYS_MIN, Mode, Timing
+from node.network_spec.storage_terms import default_storage
 
 DEFAULT_RULES: Final = RULES_3
 """The version of the consensus rules for new networks and simulations."""
@@ -156,7 +158,7 @@ def params_in(timing: Timing, mode: Mode, leader_rule: LeaderRule) -> Params:
     return replace(defaults_of(mode), **canonical(stored), leader_rule=leader_rule)
 
 
-def create_command(params: Params, rules: int) -> str:
+def create_command(params: Params, rules: int, copies: int | None = None, lease_days: int | None = None) -> str:
     """Return the command that creates a test network with these parameters: a sandbox, unless it is too fast."""
     mode = Mode.SANDBOX if params.rank_ms >= RANK_MS_MIN else Mode.DEVNET
     words = [f"lucid-node network create testnet --mode {mode.name.lower()}"]
@@ -164,4 +166,13 @@ def create_command(params: Params, rules: int) -> str:
     rounded = _rounded(params)
     settings = differences(params, defaults_of(mode)) | rounded
     words += [f"--set {name}={value}" for name, value in settings.items()]
+    if copies is not None and copies < REPLICAS:
+        copies = rounded["copies"] = REPLICAS
+    if lease_days and lease_days < LEASE_DAYS_MIN and mode is not Mode.DEVNET:
+        lease_days = rounded["lease"] = LEASE_DAYS_MIN
+    default = default_storage(rules)
+    if copies not in {None, default.copies}:
+        words.append(f"--copies {copies}")
+    if lease_days is not None and lease_days * 86_400 != default.lease_s:
+        words.append(f"--lease {lease_days}d" if lease_days else "--lease none")
     return " ".join([*words, f" # rounded up: {', '.join(rounded)}"] if rounded else words)

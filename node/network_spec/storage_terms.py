@@ -30,12 +30,17 @@ NO_CHOICE: Final = StorageChoice()
 DEFAULT_STORAGE: Final = StorageChoice(5, 2 * _YEAR_S)
 
 
-def first_storage(choice: StorageChoice, genesis: Genesis) -> StorageTerms | None:
-    """Return the storage terms for the file of a new network, or None if it needs none.
+def default_storage(rules: int) -> StorageChoice:
+    """Return the terms of a new network whose founder chooses none.
 
-    Earlier rules are chosen for members with earlier releases, which could not read the default terms.
+    Earlier rules are chosen for members with earlier releases, which can read only the original terms.
     """
-    default = DEFAULT_STORAGE if genesis.rules >= RULES_3 else NO_CHOICE
+    return DEFAULT_STORAGE if rules >= RULES_3 else StorageChoice(ORIGINAL_TERMS.copies, 0)
+
+
+def first_storage(choice: StorageChoice, genesis: Genesis) -> StorageTerms | None:
+    """Return the storage terms for the file of a new network, or None if it needs none."""
+    default = default_storage(genesis.rules)
     lease_s = default.lease_s if choice.lease_s is None else choice.lease_s
     storage = StorageChoice(choice.copies or default.copies, lease_s).apply(ORIGINAL_TERMS, genesis, 0)
     return None if storage == ORIGINAL_TERMS else storage

@@ -131,3 +131,18 @@ def test_each_consensus_parameter_is_a_documented_option(kind: str) -> None:
         assert recipe(scenario, 100, 1, None, {name: text}, Plan()).options
         assert describe_option(scenario, name)
     assert named(scenario.name) is scenario
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(
+    ("words", "ending"),
+    [
+        ("durability --option chunks=1", "--copies 3"),
+        ("leases", "--copies 3 --lease none"),
+        ("leases --option copies=4", "--copies 4 --lease none"),
+    ],
+)
+def test_network_file_supplies_the_storage_terms(words: str, ending: str, tmp_path: Path, capsys) -> None:
+    file = network_file(tmp_path / "ours.network")
+    main(["run", *words.split(), "--nodes=6", "--minutes=3000", f"--network={file}", "--json"])
+    assert json.loads(capsys.readouterr().out)["network_create"].endswith(ending)

@@ -290,3 +290,16 @@ def test_consensus_charts_keep_short_delays_and_equal_lines_visible(run: Run) ->
     assert spread.x.high > 100 * median_s
     assert share_of(spread.x, median_s) > 0.05
     assert len({stroke_of(charts["timeline"].panels[1], number) for number in range(3)}) == 3
+
+
+def test_sweep_charts_show_small_losses_and_compare_within_one_curve(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batch, "play", lambda words, *_: batch.Batch((run(*words)[1],), partial=False))
+    options = ("--option=chunks=1", "--option=copies=3,5", "--option=departures=20,50")
+    _, result = run("durability", "--nodes=8", "--minutes=1560", *options)
+    charts = {chart.title: chart for chart in sweep.figures(result)}
+    assert [charts[title].panels[0].y.is_log for title in ("Lost", "Expected loss")] == [False, True]
+    assert charts["Expected loss"].says.count("departures=20") == 2
+    for point in result["points"][:2]:
+        del point["figures"]["lost"]
+    lost = next(chart for chart in sweep.figures(result) if chart.title == "Lost")
+    assert [panel.y.label for panel in lost.panels] == ["chunks, with departures=50"]

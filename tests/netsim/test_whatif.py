@@ -42,6 +42,7 @@ def test_example_shows_default_values(tmp_path: Path) -> None:
         ('leader_rule = "lottery"', "leader_rule is 'lottery': must be one of sortition, rank, bands"),
         ("slot_timeout_ms = 80000", "slot_timeout_ms must be from 100 to 10,000"),
         ("challenge_hours = 20", "two challenges must fit into repair_hours (24)"),
+        ("copies = 3\nreplicas = 4", "copies is another name for replicas"),
         ("nodes 9", "is not TOML"),
         ("nodes = 1\nreplicas = 9", "replicas is 9"),
     ],
@@ -224,3 +225,11 @@ def test_description_is_passed_to_durability_scenario() -> None:
         0
     ].words
     assert {"away=0.1", "disks=5", "replace_d=1.5", "shocks=0.1", "copies=5"} <= {*words}
+
+
+def test_description_accepts_the_names_of_the_durability_options(tmp_path: Path) -> None:
+    file = tmp_path / "n.toml"
+    file.write_text("copies = 4\ndepartures = 1.5\nreplace_d = 9\ndisks = 7\n")
+    network = read(file)
+    assert network.storage == {"copies": 4}
+    assert (network.departure, network.replace_days, network.disk_failure) == (1.5, 9, 7)

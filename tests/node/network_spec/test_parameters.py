@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from consensus.params import DEVNET, MAINNET, LeaderRule, Params, bounds
 from netsim.engine.faults import Plan
-from netsim.network_rules import network_command, options_of, params_from_options
+from netsim.network_rules import network_command, options_of, params_from_options, storage_options_of
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from node.cli import main
 from node.exits import UsageError
@@ -139,3 +139,23 @@ async def test_devnet_takes_the_faults_of_a_scenario_or_refuses_it(tmp_path: Pat
         await read_plan(str(file), network, None, 300)
     with pytest.raises(UsageError, match="needs at least 180 minutes"):
         check_duration(TrialPlan(4, 60_000), MAINNET)
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(
+    ("options", "copies", "lease_days"),
+    [
+        ({"copies": 4}, 4, 730),
+        ({"copies": 5, "rules": 2}, 5, 0),
+        ({"lease_d": 0}, 5, 0),
+        ({"copies": 7, "lease_d": 90}, 7, 90),
+        ({"copies": 2, "lease_d": 10}, 3, 30),
+    ],
+)
+def test_printed_command_has_the_simulated_storage_terms(options, copies, lease_days, tmp_path: Path) -> None:
+    home, file = ("--home", str(tmp_path / "home")), tmp_path / "testnet.network"
+    command = network_command(options)
+    assert main(["init", "--insecure-plaintext-keys", *home]) == 0
+    assert main([*shlex.split(command, comments=True)[1:], "--no-join", "--out", str(file), *home]) == 0
+    assert storage_options_of(file) == {"copies": copies, "lease_d": lease_days}
+    assert command.endswith("# rounded up: copies, lease") == (options.get("copies") == 2)
