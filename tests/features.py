@@ -145,6 +145,7 @@ COSTLY_FILES: Final = (
     "tests/node/web/test_setup.py",
     "tests/oracle/test_oracle.py",
     "tests/page/test_browser.py",
+    "tests/page/test_excerpts.py",
     "tests/page/test_page.py",
     "tests/page/test_timestamps.py",
     "tests/page/test_untrusted.py",

@@ -84,9 +84,10 @@ def alterations(count: int) -> Iterator[tuple[str, bytes, dict[str, Any]]]:
         original = sample(seed % 3, is_padded=seed % 5 > 0)
         kind, file = altered(original, random.Random(seed))
         verdict = verdict_of_python(file)
-        if "wrong" not in verdict:
-            assert kind == "recut", seed
+        if "wrong" not in verdict and kind == "recut":
             check_is_true(original, file)
+        elif "wrong" not in verdict:  # unpacking restores the order of the files
+            assert (kind, verdict) == ("swapped files", verdict_of_python(original.file))
         yield kind, file, verdict
 
 
