@@ -177,7 +177,7 @@ def test_home_page_claims_only_what_is_true(tmp_path: Path) -> None:
     assert ["recordings are safe" in page for page in (shown(), shown(replicated=1, backed_up=1))] == [False, True]
     for level in ("unprotected", "unconfirmed"):
         page = shown(replicated=1, **{level: 1})
-        assert ("recordings are safe" in page, "1 recording has no second copy" in page) == (False, True)
+        assert ("recordings are safe" in page, "1 recording is not fully protected" in page) == (False, True)
     assert "Live now" not in shown()
     assert "The recording is paused" in render("overview.html", **known | {"recorders": ["paused"]})
 
