@@ -25,7 +25,7 @@ from node.web.auth import OPERATOR, Form, may_be_remote, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.forms.refusals import field_error, refusals_of
-from node.web.forms.state import RefusedForm
+from node.web.forms.state import RefusedForm, refused_form
 from node.web.pages.i18n import translatable
 from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
 from node.web.playback.recordings import Recordings, TileFeed
@@ -88,7 +88,7 @@ async def show_excerpt(request: Request, ask: DaemonClientDep, session: str, fir
     try:
         preview = await _preview(request, session, marked)
     except UsageError as error:
-        refused = RefusedForm(f"{address}/excerpt", marked, refusals_of(error))
+        refused = refused_form(request) or RefusedForm(f"{address}/excerpt", marked, refusals_of(error))
         return page(request, "excerpt.html", status=400, refused=refused, address=address, marked=marked, plan=None)
     values = await ask.run_in_thread(_page_values, request, preview, first)
     return page(request, "excerpt.html", values, address=address, marked=marked)
