@@ -38,7 +38,7 @@ from netsim.replicas.loss import (
 from netsim.replicas.population import DAY_MS
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
-from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
+from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError, format_option
 from node.exits import UsageError
 from node.files.input_files import read_input
 from node.network_spec.parameters import DEFAULT_RULES, NAMES, PARAMETERS, differences, fitted, resolve
@@ -315,7 +315,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
         count = max(count, network.holders_least) if name == "durability" else count
         words = [scenario, "--nodes", str(count), "--minutes", str(minutes)]
         for key, value in options.items():
-            words += ["--option", f"{key}={value:f}".rstrip("0").rstrip(".")]
+            words += ["--option", f"{key}={format_option(value)}"]
         return Part(name, tuple(words), count)
 
     churn = {"rate": 600 * away // network.availability or 6 * away} if away else {}
@@ -362,7 +362,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             **version,
             stored_gb=network.disk_gb,
             away=away,
-            sessions=max(1, round(network.sessions * epoch)),
+            sessions=max(1, network.sessions * epoch),
         ),
     ]
 

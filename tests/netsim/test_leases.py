@@ -31,6 +31,12 @@ def test_lease_makes_space_for_active_owners(simulate: Simulate) -> None:
     assert simulate(*SMALL[:-1], "lease_d=0")["broken"]["check"] == "RecordingsPlaced"
 
 
+def test_halt_after_the_end_of_the_run_is_inconclusive(simulate: Simulate) -> None:
+    result = simulate(*SMALL, "halt_d=60", size=("--nodes", "4", "--minutes", str(360 * 24 * 60)))
+    assert result["verdict"] == "inconclusive"
+    assert "halted chain" in result["broken"]["sentence"]
+
+
 def test_early_removal_is_detected(simulate: Simulate, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LeaseRecord, "has_run_out", lambda record, _terms: record.age > 0)
     assert simulate(*SMALL[:-1], "lease_d=730")["broken"]["check"] == "LeasesHonoured"
