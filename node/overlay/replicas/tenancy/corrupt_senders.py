@@ -21,7 +21,7 @@ PAUSES_OWNER: Final = 64
 """The same for its own chunks, which no other node can place."""
 
 
-class _Sender:
+class _SenderPauses:
     """The corrupt transfers from one node."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class CorruptSenders:
 
     def __init__(self, limits: ReplicateLimits) -> None:
         self._limits = limits
-        self._senders: dict[NodeId, _Sender] = {}
+        self._senders: dict[NodeId, _SenderPauses] = {}
         """The node that failed longest ago comes first."""
 
     def is_paused(self, node: NodeId, deposit: Deposit) -> bool:
@@ -46,7 +46,7 @@ class CorruptSenders:
 
     def on_corrupt(self, node: NodeId, chunk: Digest) -> None:
         """Pause a chunk. Each of a node's consecutive failures quadruples the pause, up to an era."""
-        sender = self._senders[node] = self._senders.pop(node, None) or _Sender()
+        sender = self._senders[node] = self._senders.pop(node, _SenderPauses())
         sender.paused[chunk] = sender.next_pause
         sender.next_pause = doubled(sender.next_pause, self._limits.era_hours, times=2)
         if len(self._senders) > self._limits.peers_max:
