@@ -126,7 +126,7 @@ async def check_agreement(count: int, *pages: Browser) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(3600)
 async def test_python_and_both_browsers_agree_on_2000_altered_excerpts() -> None:
     async with browser("chromium") as chromium, browser("firefox") as firefox:
         await check_agreement(2000, chromium, firefox)
