@@ -69,7 +69,7 @@ from pipeline import durable
 SEED_BYTES = 32
 _ELSEWHERE: Final = re.compile(r"(?i)https?://(?!(?:127\.0\.0\.1|localhost|\[::1\])(?:[:/]|$))")
 """A URL of another machine, which is reached through tor."""
-PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5, dial_s=45, slow_s=5, circuits_per_s=20)
+PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5, dial_s=45, publish_s=45, slow_s=5, circuits_per_s=20)
 """Limits for a private network, whose machines are lightly loaded. A frozen tor is killed within 25 s instead of 45."""
 
 
