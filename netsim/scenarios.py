@@ -189,7 +189,7 @@ def parse_option(key: str, text: str) -> float:
 
 def format_option(value: float) -> str:
     """Format an option's value for `parse_option`, which reads no exponents."""
-    return str(value) if isinstance(value, int) else f"{value:f}".rstrip("0").rstrip(".")
+    return str(int(value)) if value == int(value) else f"{value:f}".rstrip("0").rstrip(".")
 
 
 def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, Any]:
