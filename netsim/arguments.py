@@ -40,6 +40,12 @@ def _count(text: str, least: int = 1) -> int:
     return int(text)
 
 
+def _virtual_minutes(text: str) -> int:
+    if not text.isdecimal():
+        raise argparse.ArgumentTypeError(f"expected a whole number of minutes, such as 1440 for a day, got {text}")
+    return _count(text)
+
+
 def _sizes(text: str) -> tuple[int, ...]:
     words = [word.strip() for word in text.split(",")]
     # a leading zero suggests a thousands separator, as in 1,000
@@ -131,6 +137,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
     )
     command.add_argument(
         "--behaviour",
+        "--behavior",
         metavar="FILE",
         help="run this Python file and test its strategies in a poot-* scenario; use only a file that you trust",
     )
@@ -142,7 +149,10 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
     )
     command.add_argument(
-        "--minutes", type=_count, metavar="M", help="duration in virtual minutes (default: the scenario's duration)"
+        "--minutes",
+        type=_virtual_minutes,
+        metavar="M",
+        help="duration in virtual minutes (default: the scenario's duration)",
     )
     command.add_argument(
         "--option",
@@ -227,7 +237,7 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
         "--nodes", type=_count, default=8, metavar="N", help="number of hosts, from 5 to 50 (default: 8)"
     )
     command.add_argument(
-        "--minutes", type=_count, default=20, metavar="M", help="duration in virtual minutes (default: 20)"
+        "--minutes", type=_virtual_minutes, default=20, metavar="M", help="duration in virtual minutes (default: 20)"
     )
     command.add_argument(
         "--seed",

@@ -11,7 +11,7 @@ from netsim.results.batch import MACHINE, figures
 from netsim.results.comparison import SETTINGS, faults_differ, set_differently
 from netsim.results.lines import SummaryTable
 from netsim.results.significance import LEVEL, Estimate, estimate, holm, min_p_value, p_value, seeds_needed
-from netsim.results.verdict import TOO_FEW_SAMPLES
+from netsim.results.verdict import TOO_FEW_SAMPLES, describe_seed_failure
 
 
 class FigureRow(NamedTuple):
@@ -91,7 +91,7 @@ def _differences(
     if len(mine) != len(other):
         differences.append(f"seeds: {len(mine)} and {len(other)}")
     return differences + [
-        f"in {name}, seed {run['seed']} failed {run['broken']['check']}"
+        f"in {name}, {describe_seed_failure(run['seed'], run['broken']['check'])}"
         for name, runs in (("A", mine), ("B", other))
         for run in runs
         if run.get("broken") and run["broken"]["check"] != TOO_FEW_SAMPLES

@@ -208,7 +208,10 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
     for value, label in shown:
         parts.append(f'<path class="grid" d="M{box["left"]} {y(value)}H{box["right"]}"/>')
         parts.append(f'<text class="end" x="{box["left"] - 6}" y="{y(value) + 4}">{html.escape(label)}</text>')
+    is_whole = all(value % 1 == 0 for series in panel.series for value, _ in series.points)
     for value, label in ticks(panel.x):
+        if is_whole and "." in label and not panel.x.names:
+            continue
         parts.append(f'<text class="mid" x="{x(value)}" y="{box["bottom"] + 16}">{html.escape(label)}</text>')
     parts.append(f'<text class="end" x="{box["right"]}" y="{box["bottom"] + 32}">{html.escape(panel.x.label)}</text>')
     for number, (value, label) in enumerate(panel.marks):

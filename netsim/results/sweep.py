@@ -15,7 +15,7 @@ from netsim.results.chart import COLOURS, LETTER, WIDTH, Axis, Figure, Panel, Se
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.metrics import Metric
 from netsim.results.run import capitalise, table, write_charts
-from netsim.results.verdict import HELD, INTERRUPTED, PASSING, PHRASES, describe_evidence, worst
+from netsim.results.verdict import HELD, INTERRUPTED, PASSING, PHRASES, describe_evidence, describe_seed_failure, worst
 from netsim.scenarios import format_option, parse_option
 
 FILE: Final = "sweep.json"
@@ -132,7 +132,7 @@ def _notes(numbers: Mapping[str, Any]) -> list[str]:
     """Return the evidence for each value, and a warning if chance cannot be told from the option's effect."""
     notes = []
     for point in numbers["points"]:
-        failures = [f"seed {seed} failed {check}" for seed, check in point["broken"].items()]
+        failures = [describe_seed_failure(seed, check) for seed, check in point["broken"].items()]
         notes += [f"{describe(point['settings'])}: {line}" for line in (*describe_evidence(point), *failures)]
     if any(point["figures"].get("checkpoints_overdue", {}).get("mean") for point in numbers["points"]):
         notes.append("overdue checkpoints count with their wait so far, so those times to finality are lower bounds")

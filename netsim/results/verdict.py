@@ -77,6 +77,13 @@ def conclude_batch(
     return {**_fields([*statuses, *(one.status for one in pooled)], pooled, is_partial=is_partial), "broken": failed}
 
 
+def describe_seed_failure(seed: int | str, check: str) -> str:
+    """Return why one run among several did not pass."""
+    if check == NO_SUBJECT:
+        return f"seed {seed} tested nothing: run it alone to see which events were missing"
+    return f"seed {seed} failed {check}"
+
+
 def worst(verdicts: Sequence[str]) -> str:
     """Return the verdict that stands for several."""
     return next((verdict for verdict in (INTERRUPTED, VIOLATED, INCONCLUSIVE, NOT_JUDGED) if verdict in verdicts), HELD)

@@ -8,6 +8,7 @@ import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +43,22 @@ def load_behaviours(file: str) -> list[type[Strategy]]:
     behaviours = [value for value in classes if issubclass(value, Strategy) and value.__module__ == MODULE]
     if not behaviours:
         raise UnknownScenarioError(f"{file} defines no behaviour: add a subclass of netsim.rewards.strategies.Strategy")
+    for behaviour in behaviours:
+        _check_spelling(file, behaviour)
     return behaviours
+
+
+def _check_spelling(file: str, behaviour: type[Strategy]) -> None:
+    """Refuse a public name that resembles a decision which the class leaves honest, since it would be ignored."""
+    inherited = [name for name in vars(Strategy) if getattr(behaviour, name) is getattr(Strategy, name)]
+    for name in vars(behaviour):
+        if name.startswith("_") or hasattr(Strategy, name):
+            continue
+        if similar := get_close_matches(name, inherited, cutoff=0.8):
+            raise UnknownScenarioError(
+                f"{file}: {behaviour.__name__}.{name} overrides nothing: "
+                f"rename it to {similar[0]}, or to _{name} if it is a helper"
+            )
 
 
 class CheckedBehaviour(Strategy):

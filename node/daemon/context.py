@@ -96,6 +96,8 @@ class DaemonContext:
         """Returns how far the node has caught up with the chain, or why it cannot."""
         self.has_chain: Callable[[], bool] = lambda: False
         """Returns whether the node has caught up, and has all the chain data that it needs."""
+        self.newer_terms_peer: NodeId | None = None
+        """A member whose network file has newer storage terms."""
         self.checkpoint_accepted = trio.Event()
         """Set when the next daemon has to install a fetched checkpoint."""
         self.on_checkpoint_installed: Callable[[], None] = lambda: None

@@ -80,6 +80,7 @@ class DaemonView(Protocol):
     control: ControlServer
     parts: TaskSupervisor
     sync_problem: Callable[[], OwnProblem | None]
+    newer_terms_peer: NodeId | None
 
     @property
     def web(self) -> local_status.ServiceEndpoint | None:
@@ -155,6 +156,7 @@ class StatusApi:
             and is_excluded(agreement.participant.next()[0].checkpoint.roster, daemon.me),
             "handover": handover_status(daemon.peer.replicate),
             "refusals": refusal_status(daemon.peer.replicate),
+            "newer_terms_peer": None if daemon.newer_terms_peer is None else daemon.newer_terms_peer.hex(),
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
             **await daemon.storage.review.totals(),
             "sessions_missing": daemon.storage.restoration.unrestored,

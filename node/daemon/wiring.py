@@ -25,6 +25,7 @@ from node.daemon.features.network_features import (
     OnionFeature,
     PeerFeature,
     PresenceFeature,
+    RevisionFeature,
     WebFeature,
 )
 from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
@@ -81,6 +82,7 @@ class Daemon(DaemonContext):
         self._features.append(ReplicaDiskFeature(self))
         self._add_chain_features()
         self._features.append(PresenceFeature(self))
+        self._features.append(RevisionFeature(self))
         if onion is not None:
             self._features.append(OnionFeature(self, onion))
         deletion = DeletionFeature(self)

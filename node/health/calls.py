@@ -146,6 +146,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     leaving: Annotated[bool, "Whether the node is leaving the network."]
     excluded: NotRequired[Annotated[bool, "Whether the voters have excluded this node from storage."]]
     handover: NotRequired[ReplicaHandover]
+    newer_terms_peer: NotRequired[Annotated[str | None, "A member whose network file has newer storage terms."]]
     refusals: NotRequired[
         Annotated[
             dict[str, str],

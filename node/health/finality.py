@@ -193,8 +193,19 @@ def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Ite
         yield Finding("finality.single", f"finality ends if one machine is lost, because there is {_SINGLE}")
 
 
+def describe_newer_terms(peer: str) -> str:
+    """Return the warning for a node that has missed a change of the storage terms."""
+    return (
+        f"the network has changed its copies or its lease: ask member {peer[:ID_DIGITS]} for the new network file "
+        "or an invitation, and run `lucid-node network update FILE`"
+    )
+
+
 def adoption_findings(home: Home, status: DaemonStatus) -> Iterator[Finding]:
-    """Warn if the daemon does not follow the change of the rules that its network file announces."""
+    """Warn if the daemon does not follow newer storage terms, or the rules that its network file announces."""
+    if peer := status.get("newer_terms_peer"):
+        yield Finding("upgrade.missed", describe_newer_terms(peer))
+        return
     chain = status.get("chain")
     with suppress(CommandError):  # the check of the network file reports it
         terms = joined_network(home)

@@ -4,17 +4,19 @@
     response    CBOR of Welcome, then the end of the stream; nothing if the member belongs to another network
 
 The requester uses a throwaway identity, and trusts only the file's signatures and the network ID in its link.
+Members also ask each other, to notice a change of the storage terms.
 """
 
 import secrets
 from collections.abc import Callable
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Network
+from consensus.ids import Network, NodeId
 from consensus.records import Most, pack, unpack
 from consensus.signing import KeyPair
 from node.joining.link import NETWORK_BYTES
@@ -26,7 +28,7 @@ from node.libp2p.yamux import Allowance, YamuxStream
 from node.net.contacts import MemberContact
 from node.net.limits import SwarmLimits
 from node.net.nursery import bare_nursery
-from node.net.swarm import PeerRejectedError, PeerStream
+from node.net.swarm import PeerRejectedError, PeerStream, Swarm
 from node.network_spec.network_file import FILE_BYTES_MAX
 from pipeline.proofs.manifest import Signed
 
@@ -74,6 +76,17 @@ async def request_welcome(stream: trio.abc.Stream, network: bytes) -> Welcome:
         await exchange.write(network)
         data = await _read(exchange, RESPONSE_BYTES_MAX)
         connection.close()
+    return _decode(data)
+
+
+async def request_peer_file(swarm: Swarm, peer: NodeId, network: Network) -> Signed:
+    """Return a peer's network file without verifying it. Raises PeerUnreachableError or PeerRejectedError."""
+    async with aclosing(await swarm.open_stream(peer, PROTOCOL)) as stream:
+        await stream.write(network[:NETWORK_BYTES])
+        return _decode(await _read(stream, RESPONSE_BYTES_MAX)).file
+
+
+def _decode(data: bytes) -> Welcome:
     if not data:
         raise PeerRejectedError("it belongs to another network")
     try:

@@ -11,7 +11,8 @@ _NAMED: Final = 3
 _HANDOVER: Final = {
     "transferring": "other members are fetching them",
     "confirming": "other members have yet to prove their copies, which takes a few epochs if they are online",
-    "no_successor": "every member that may store them has a copy already: another member must offer disk space",
+    "no_successor": "every member that may store them has a copy already: more members must offer disk space, "
+    "so that at least three others can store them",
     "not_accepted": "no other member has accepted them yet: they may be offline or full, or refuse the owner; "
     "the node tries again in each epoch",
     "rebuilt": "their records were rebuilt from files: the owner or another holder must first come online",

@@ -20,6 +20,7 @@ NETWORK_FILE_PATHS: Final = frozenset(
         "/join",
         "/settings/network/move",
         "/settings/network/move/review",
+        "/settings/network/terms",
         "/payouts/stages/read",
         "/payouts/stages/install",
     }

@@ -19,7 +19,7 @@ from consensus.ids import Digest, NodeId
 from consensus.reasons import Acceptance
 from consensus.records import unpack
 from consensus.replicas.deposits import Segment, prove_segments
-from node.daemon.features.network_features import ContactsFeature
+from node.daemon.features.network_features import ContactsFeature, RevisionFeature
 from node.daemon.wiring import Daemon, build
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -140,7 +140,11 @@ async def holders_running(
             for open_home in homes:
                 daemons.append(daemon := await _daemon(open_home, terms, log, ago_ms, AnsweringPeer))
                 daemon.storage.tasks = dict  # it has no recordings of its own
-                daemon._features = [feature for feature in daemon._features if not isinstance(feature, ContactsFeature)]
+                daemon._features = [
+                    feature
+                    for feature in daemon._features
+                    if not isinstance(feature, ContactsFeature | RevisionFeature)
+                ]
                 await nursery.start(daemon.run)
             for daemon in daemons:
                 await awaited(

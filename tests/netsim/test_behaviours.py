@@ -67,7 +67,8 @@ def test_example_costs_an_honest_node_credits() -> None:
         (HEAD + "def includes(self, *, fellow): pass", 2, "Mine.includes must"),
         (HEAD + "def choose_proposer(self, drawn, look): return b'x'", 2, "Mine.choose_proposer must"),
         (HEAD + "overclaim = -1", 2, "Mine.overclaim must"),
-        (HEAD + "def staet(self, seen, *, fellow): pass", 1, "no dishonest decisions of Mine"),
+        (HEAD + "def staet(self, seen, *, fellow): pass", 2, "Mine.staet overrides nothing: rename it to state"),
+        (HEAD + "def helper(self): pass", 1, "no dishonest decisions of Mine"),
     ],
 )
 def test_mistake_in_the_file_is_named(source: str, code: int, message: str, capsys: pytest.CaptureFixture[str]) -> None:

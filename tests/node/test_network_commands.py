@@ -343,3 +343,10 @@ def test_offer_beyond_the_disk_is_pointed_out(offer: int, typed: Typed, tmp_path
         assert (code, "GB is free for them" in warnings) == (0, offer == 500), command
     main(["--home", "b", "status"])
     assert ("GB more will fit" in capsys.readouterr().out) == (offer == 500)
+
+
+def test_offer_that_looks_like_copies_is_explained(typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert main(["--home", "a", "network", "create", "club", "--mode", "sandbox", "--replicas", "4"]) == 0
+    assert "means 4 GB of disk space. The network keeps 5 copies" in capsys.readouterr().out
+    assert typed("a", "store", "limit", "ab" * 32, "5", "MB")[1]["limit"] == 5_000_000

@@ -466,8 +466,8 @@ CODES: Final = {
         (
             "upgrade.missed",
             WARN,
-            "The running node does not follow the upgrade in its network file.",
-            "Restart it. If the finding remains, the founder or the voters repeat `lucid-node network upgrade`.",
+            "The running node does not follow the upgrade in its network file, or a peer has newer storage terms.",
+            "Install the newer file, or restart. Otherwise the founder or voters repeat `lucid-node network upgrade`.",
         ),
         (
             "witness.denying",

@@ -38,7 +38,7 @@ async def test_volunteer_refuses_an_owner_and_undoes_it(tmp_path: Path) -> None:
 
         await typed(volunteer.path, "store", "refuse", owner[:12])
         await homes.until(0, lambda status: status["handover"]["reasons"] == ["no_successor"])
-        assert "another member must offer disk space" in await output(volunteer.path, "status")
+        assert "more members must offer disk space" in await output(volunteer.path, "status")
         await typed(homes.path(1), "record", "--input", str(source))
         await homes.until(1, lambda status: [*status["refusals"].values()] == ["limited"] and status["replicas_owed"])
         assert f"`lucid-node store allow {owner[:12]}`" in await output(homes.path(1), "status")
@@ -48,7 +48,7 @@ async def test_volunteer_refuses_an_owner_and_undoes_it(tmp_path: Path) -> None:
             await tab.press("main button")
             await tab.says("Sign out")
             await tab.show(f"http://{address}/settings/owners")
-            await tab.says("Another member must offer disk space")
+            await tab.says("More members must offer disk space")
             await tab.press("td summary")
             await submit(tab, "td form", size="lots")
             await check_page(tab, "Enter a size such as")

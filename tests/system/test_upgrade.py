@@ -1,6 +1,7 @@
 """Networks adopt consensus rules 3, with daemons of releases 7bd35fb and c0da4dcd among their nodes."""
 
 import signal
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -246,3 +247,19 @@ async def test_running_node_adopts_storage_terms_beside_a_member_that_cannot(fol
         update = [*released, "--home", str(homes.path(4)), "network", "update", upgraded]
         refused = await trio.run_process(update, capture_stderr=True, check=False)
         assert (refused.returncode, b"its first line is not" in refused.stderr) == (USAGE, True)
+
+
+async def test_member_is_warned_of_storage_terms_until_it_installs_them(folder: Path) -> None:
+    impatient = (
+        "import runpy; from node.daemon.features import network_features as features; "
+        "features.FILE_CHECK_DELAY_S = features.FILE_CHECK_INTERVAL_S = 0.2; "
+        "runpy.run_module('node', run_name='__main__')"
+    )
+    homes, upgraded = Homes(folder, programs={1: (sys.executable, "-c", impatient)}, rules=3), str(folder / "upgraded")
+    homes.make(range(2))
+    await typed(homes.path(0), "network", "upgrade", "--lease", "3y", "--yes", "--out", upgraded)
+    async with homes.daemon(0), homes.daemon(1):
+        await homes.until(1, lambda status: status["newer_terms_peer"] in status["peers"])
+        assert "upgrade.missed" in await findings(homes.path(1))
+        await typed(homes.path(1), "network", "update", upgraded)
+        await homes.until(1, lambda status: status["newer_terms_peer"] is None)

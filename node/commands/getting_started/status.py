@@ -15,7 +15,7 @@ from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE, USAGE
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
-from node.health.finality import describe_finality
+from node.health.finality import describe_finality, describe_newer_terms
 from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import (
     NodeStatus,
@@ -258,6 +258,8 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
         )
     if lease := status.get("lease"):
         yield f"lease      {describe_own_lease(lease)}"
+    if status["running"] and (peer := status.get("newer_terms_peer")):
+        yield f"upgrade    {describe_newer_terms(peer)}"
     if status["replicas_owed"] and has_network:
         yield (
             f"pending    {format_count(status['replicas_owed'], 'replica')} of "

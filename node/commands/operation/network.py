@@ -11,6 +11,8 @@ from typing import Final
 from consensus.ids import NodeId
 from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule, validate_params
 from consensus.records import pack
+from consensus.replicas.placement import REPLICAS
+from consensus.replicas.terms import COPIES_MAX
 from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.following import follow_revision
@@ -81,6 +83,12 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     has_joined = not args.no_join and _join_created(network, args.replicas_gb, home, console)
     joined = _report_joined(network.terms, home, console) if has_joined else {}
     _show(network, console, {"out": str(out), "joined": has_joined, **joined})
+    copies = network.terms.storage_terms.copies
+    if args.copies is None and args.replicas_gb != copies and REPLICAS <= (args.replicas_gb or 0) <= COPIES_MAX:
+        console.say(
+            f"--replicas-gb {args.replicas_gb} means {args.replicas_gb} GB of disk space. The network keeps {copies} "
+            "copies: change that with `lucid-node network upgrade --copies COUNT`."
+        )
     if has_joined:
         console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
     else:

@@ -7,10 +7,11 @@ from consensus.ids import NodeId
 from node.commands.member_ids import id_of_name
 from node.commands.options import CommandParser, logged, not_logged
 from node.console import Console, size
-from node.exits import DONE
+from node.exits import DONE, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
 from node.known_nodes import find_node
+from node.value_parsers import InvalidValueError
 from node.volunteering.calls import OwnerRow
 from node.volunteering.explanations import describe_handover
 from node.volunteering.limits import limit_owner, parse_limit
@@ -48,22 +49,26 @@ def _format_row(row: OwnerRow) -> str:
 
 def set_limit(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove an owner's limit."""
+    try:
+        limit = parse_limit(" ".join(args.size)) if args.size else None
+    except InvalidValueError as error:
+        raise UsageError(str(error)) from error
     held = {row["node"]: row["bytes"] for row in list_owners(home)["owners"]}
     names = PeerNames(home.names)
     owner = find_node(home, id_of_name(names, args.owner), also_known=held)
-    limit_owner(home, NodeId(bytes.fromhex(owner)), args.size)
+    limit_owner(home, NodeId(bytes.fromhex(owner)), limit)
     title, stored = names.title(owner), held.get(owner, 0)
-    if args.size is None:
+    if limit is None:
         console.say(f"You have no limit for {title} now.")
     else:
-        amount = f"up to {size(args.size)}" if args.size else "nothing"
+        amount = f"up to {size(limit)}" if limit else "nothing"
         console.say(f"{title} may store {amount} here. `lucid-node store allow {owner[:ID_DIGITS]}` undoes this.")
-        if stored > args.size:
+        if stored > limit:
             console.say(
-                f"{size(stored - args.size)} will be handed over to other members first: "
+                f"{size(stored - limit)} will be handed over to other members first: "
                 "`lucid-node status` shows the progress."
             )
-    console.result({"node": owner, "bytes": stored, "limit": args.size})
+    console.result({"node": owner, "bytes": stored, "limit": limit})
     return DONE
 
 
@@ -95,7 +100,7 @@ def _define_limit(parser: CommandParser) -> None:
         examples=["lucid-node store limit 3f9a1c0b72de 5GB"],
     )
     _add_owner(parser)
-    parser.add_argument("size", metavar="SIZE", type=parse_limit, help="such as 500MB; gigabytes if it has no unit")
+    parser.add_argument("size", metavar="SIZE", nargs="+", help="such as 500MB; gigabytes if it has no unit")
 
 
 def _define_refuse(parser: CommandParser) -> None:
@@ -103,7 +108,7 @@ def _define_refuse(parser: CommandParser) -> None:
         logged(set_limit), f"The owner's replicas {_HANDED_OVER}", examples=["lucid-node store refuse 3f9a1c0b72de"]
     )
     _add_owner(parser)
-    parser.set_defaults(size=0)
+    parser.set_defaults(size=["0"])
 
 
 def _define_allow(parser: CommandParser) -> None:

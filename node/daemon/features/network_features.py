@@ -1,10 +1,14 @@
 """The wiring of the features that connect the node: its peer, contacts, directory entry and desktop tunnels."""
 
+import secrets
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import trio
 
+from consensus.encoding import MalformedError
+from consensus.ids import NodeId
 from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
 from node.daemon.storage_policy import storage_policy
@@ -12,11 +16,15 @@ from node.daemon.voter_api import VoterApi
 from node.exits import CommandError, reason
 from node.files.failures import reporting_failure
 from node.home.settings_file import SettingsFollower
-from node.joining.welcome import MEMBERS_MAX, PROTOCOL, Welcome, serve_welcome
+from node.joining.revisions import check_storage
+from node.joining.welcome import EXCHANGE_S, MEMBERS_MAX, PROTOCOL, Welcome, request_peer_file, serve_welcome
 from node.net.contacts import MemberContact, read_contacts, with_directory, with_invited, write_contacts
-from node.net.swarm import PeerUnreachableError
+from node.net.host import load as load_rows
+from node.net.swarm import PeerRejectedError, PeerUnreachableError
+from node.network_spec.adoption import StoredChain
 from node.network_spec.calls import VoteHandover
 from node.network_spec.membership import load
+from node.network_spec.network_file import combine, newer, open_terms, with_amendment
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.runtime.supervisor import SupervisedTasks
 from node.sessions.replicas.leave_api import LeaveApi
@@ -31,6 +39,8 @@ from node.volunteering.api import OwnersApi
 from node.web.process import WebProcess
 
 CONTACTS_INTERVAL_MS: Final = 5_000
+FILE_CHECK_DELAY_S: Final = 120
+FILE_CHECK_INTERVAL_S: Final = 6 * 3600
 
 
 class PeerFeature:
@@ -133,6 +143,43 @@ class WebFeature:
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the process and wait until it listens."""
         await tasks.nursery.start(self.process.run)
+
+
+class RevisionFeature:
+    """Notices that a peer has newer storage terms, which the chain does not show. The operator installs them."""
+
+    def __init__(self, context: DaemonContext) -> None:
+        self._context = context
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start comparing network files."""
+        tasks.keep("revisions", self._run)
+
+    async def _run(self) -> None:
+        while True:
+            await trio.sleep(FILE_CHECK_DELAY_S)
+            if peers := [*self._context.peer.connected]:
+                with (
+                    trio.move_on_after(EXCHANGE_S),
+                    suppress(PeerUnreachableError, PeerRejectedError, MalformedError, CommandError),
+                ):
+                    await self._compare(secrets.choice(peers))
+                await trio.sleep(FILE_CHECK_INTERVAL_S)
+
+    async def _compare(self, peer: NodeId) -> None:
+        context, store = self._context, self._context.opened.store
+        file = await request_peer_file(context.swarm, peer, context.network)
+        ours, held = await trio.to_thread.run_sync(load, context.opened.home.network)
+        if file == ours or not newer(await trio.to_thread.run_sync(open_terms, file), held):
+            return
+        signed, terms = combine([ours, file])
+        if terms.amendment != held.amendment:
+            chain = StoredChain(await load_rows(store, ("branches",)), store.peek)
+            if not chain.has_current_quorum(held, terms):
+                _, terms = with_amendment(signed, held)
+        if terms.storage_terms != held.storage_terms:
+            check_storage(held, terms, "the peer's file")
+            context.newer_terms_peer = peer
 
 
 class ContactsFeature:

@@ -18,6 +18,7 @@ from node.health.isolation import reaches_no_member
 from node.health.voter_changes import endorsement_warnings
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
+from node.joining.enrolment import FetchedNetwork
 from node.joining.inviting import create_invitation
 from node.joining.link import pasted_network
 from node.moving.move import MoveRequest, move_node, plan_move
@@ -115,20 +116,30 @@ async def create_network(request: Request, ask: DaemonClientDep, who: Authentica
     return restart_page(request, "/settings/network", joined=name)
 
 
-def _move_request(home: Home, sent: Mapping[str, str]) -> tuple[MoveRequest, str]:
-    """Return the move that a form asks for, and its destination as text for the next form. Blocks."""
+def _named_network(home: Home, sent: Mapping[str, str]) -> tuple[FetchedNetwork, str]:
+    """Return the network that a form names, and the same as text for the next form. Blocks."""
     from node.joining.fetch import network_from  # it loads the network stack
 
     link = sent["invitation"].strip()
-    network, source = None, ""
-    if sent["to"] != "standalone":
-        data = pasted_network(link) if link else sent["source"].encode() or sent["network"].encode("latin-1")
-        if not data:
-            raise UsageError(
-                "no network was given: paste an invitation or choose a network file", ErrorId.NETWORK_MISSING
-            )
-        network = network_from(data, "this", home, lambda _progress: None)
-        source = decode_message(data) if network.members else network.text
+    data = pasted_network(link) if link else sent["source"].encode() or sent["network"].encode("latin-1")
+    if not data:
+        raise UsageError("no network was given: paste an invitation or choose a network file", ErrorId.NETWORK_MISSING)
+    network = network_from(data, "this", home, lambda _progress: None)
+    return network, decode_message(data) if network.members else network.text
+
+
+@router.post("/terms", dependencies=[logs("network show"), forms_on("/settings/network")])
+async def review_terms(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Show a network's storage terms in the form that joins it."""
+    network, source = await ask.run_in_thread(_named_network, sent)
+    values = await ask.run_in_thread(standalone_values)
+    values |= {"network": network, "source": source, "storage": storage_fields(network.terms), "offer_gb": sent["gb"]}
+    return page(request, "settings_standalone.html", values)
+
+
+def _move_request(home: Home, sent: Mapping[str, str]) -> tuple[MoveRequest, str]:
+    """Return the move that a form asks for, and its destination as text for the next form. Blocks."""
+    network, source = (None, "") if sent["to"] == "standalone" else _named_network(home, sent)
     return MoveRequest(network, force=bool(sent["force"]), leave_missing=bool(sent["leave_missing"])), source
 
 

@@ -312,7 +312,9 @@ async def test_mistyped_invitation_returns_to_the_form(ann: Operator) -> None:
 async def test_joining_shows_where_earning_stops_and_the_storage_terms(ann: Operator) -> None:
     assert (await ann.client.get("/settings/network")).text.count("Only 8,192 replicas earn credit") == 2
     network = create_network(ann.home, KeyPair.from_seed(bytes(32)), FoundingRequest("new", Mode.SANDBOX))
-    status, page = await ann.post("/join", {"gb": "1", "network": network.text})
+    _, page = await ann.post("/settings/network/terms", {"gb": "1", "network": network.text, "code": ""})
+    assert ("Its lease is 2 years" in page, network.text in page, ann.home.network.exists()) == (True, True, False)
+    status, page = await ann.post("/join", {"gb": "1", "network": network.text.replace("\n", "\r\n")})
     assert (status, "up to 5 copies" in page, "Its lease is 2 years" in page) == (200, True, True)
 
 
