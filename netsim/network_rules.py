@@ -14,7 +14,6 @@ from netsim.catalogue import UnknownScenarioError
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, create_command, differences, fitted
-from node.network_spec.storage_terms import lease_ms
 from node.overlay.replicas.custody import ReplicateLimits
 
 NETWORK_FILE: Final = "lucid-network "
@@ -24,11 +23,6 @@ NETWORK_FILE: Final = "lucid-network "
 def options_of(file: Path) -> dict[str, int]:
     """Return the parameters in which a network file differs from mainnet. Raise UsageError or UnavailableError."""
     return differences(params_of(load(file)[1].genesis), MAINNET)
-
-
-def copies_of(file: Path) -> int:
-    """Return the copies of each chunk that a network file requires. Raise UsageError or UnavailableError."""
-    return load(file)[1].storage_terms.copies
 
 
 def version_options_of(file: Path) -> dict[str, int]:
@@ -43,7 +37,7 @@ def version_options_of(file: Path) -> dict[str, int]:
 def storage_options_of(file: Path) -> dict[str, int]:
     """Return a network file's copies, and its lease in whole days. Raise UsageError or UnavailableError."""
     terms = load(file)[1]
-    length_ms = lease_ms(terms)
+    length_ms = (terms.storage_terms.lease_epochs or 0) * epoch_ms(options_of(file))
     return {"copies": terms.storage_terms.copies, "lease_d": max(1, length_ms // 86_400_000) if length_ms else 0}
 
 

@@ -246,7 +246,7 @@ def read(path: Path) -> NetworkDescription:
     network = NetworkDescription(**table | {"network": file and str(path.parent / file)})
     network = _with_parameters(network, settings, path)
     if file and "replicas" not in table:
-        network = replace(network, replicas=network_rules.copies_of(Path(network.network)))
+        network = replace(network, replicas=network_rules.storage_options_of(Path(network.network))["copies"])
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:

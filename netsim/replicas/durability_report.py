@@ -9,7 +9,6 @@ from netsim.replicas.durability import DurabilityStage, challenge_epochs
 from netsim.replicas.loss_estimate import loss_numbers
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
-from node.console import format_count
 from node.overlay.expected_traffic import audit_traffic
 from node.overlay.replicas.custody import HOUR_MS
 
@@ -213,8 +212,8 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     return [
         f"durability, {numbers['nodes']} nodes, seed {numbers['seed']}: {outcome(numbers)}",
         (
-            f"{numbers['chunk_years']} chunk-years of {format_count(numbers['chunks'], 'chunk')}, "
-            f"{format_count(numbers['departed'], 'departure')}"
+            f"{numbers['chunk_years']} chunk-years of {numbers['chunks']} chunk{'s' * (numbers['chunks'] != 1)}, "
+            f"{numbers['departed']} departure{'s' * (numbers['departed'] != 1)}"
         ),
         f"{numbers['events']:,} events in {numbers['wall_s']} s, {numbers['peak_mb']} MB",
         f"lost: {_counted(numbers)}",
