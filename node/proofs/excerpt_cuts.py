@@ -190,6 +190,8 @@ class StreamCuts:
 
 
 def _is_unpadded(plain: bytes) -> bool:
+    """Return whether a chunk has several fragments and no padding. One alone may just have been too large to pad."""
     with suppress(MalformedVideoError):  # the chunk starts inside a fragment, and so offers no cut
-        return all(name != b"free" for name, *_ in boxes([plain]))
+        names = [name for name, *_ in boxes([plain])]
+        return b"free" not in names and names.count(b"moof") > 1
     return False

@@ -155,7 +155,10 @@ def _records_shown(opening: Opening, manifest: Manifest) -> RecordsShown:
 def _too_short(video: StreamCuts, span: Span, origin: int) -> CommandError:
     nearest = video.nearest(origin + span[0], origin + span[1])
     if nearest is None:
-        return _impossible(f"no signed hash covers the picture near {format_spans([span])}, or its header")
+        return _impossible(
+            f"the picture near {format_spans([span])} has no cut point or no signed hash, "
+            "as in the last 30 seconds before a crash"
+        )
     start, end = clock((nearest[0] - origin) // 1000), clock(-((origin - nearest[1]) // 1000))
     return UsageError(
         f"nothing is left of {format_spans([span])} after rounding inwards to the places where this recording can be "

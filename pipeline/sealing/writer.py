@@ -237,19 +237,23 @@ class Writer:
         await self._submit(last=True, plain=self._rest)
         await self._before.wait()
 
-    async def _padded(self, fragment: Fragment) -> bytes:
-        """Return a fragment with its padding, which is valid only in one chunk. Start a new chunk if necessary."""
+    async def _padded(self, fragment: Fragment) -> bytes | None:
+        """Return a fragment with its padding, which is valid only in one chunk. Start a new chunk if necessary.
+
+        Return None if it fits into no chunk. The current one is then empty.
+        """
         while self._padder is not None:
             offset = self._open.size
             if padded := self._padder.pad(fragment, offset, self._commitment, self.context.bounds.high - offset):
                 return padded
-            if not offset:  # it fits into no chunk
-                break
+            if not offset:
+                return None
             await self._submit(last=False)
         return fragment.data
 
     async def _add_fragment(self, fragment: Fragment) -> None:
-        data = memoryview(await self._padded(fragment))
+        padded = await self._padded(fragment)
+        data = memoryview(padded or fragment.data)
         while data:
             if self.exact and self.cutter.size == self.cutter.target:
                 await self._submit(last=False)
@@ -268,6 +272,9 @@ class Writer:
                 data = data[taken:]
             if cut and not self.exact:
                 await self._submit(last=False)
+        if padded is None and self._open.size:
+            # An excerpt of later fragments in this chunk would disclose the key to a signed hash of unsalted bytes.
+            await self._submit(last=False)
 
     def _add_gap(self, gap: Gap) -> None:
         if len(self.gaps) >= GAPS_MAX:

@@ -53,7 +53,9 @@ def _fragment(data: bytes, first: int, last: int) -> Fragment:
     return Fragment(data, Millis(ORIGIN + first), Millis(ORIGIN + last))
 
 
-def _video(rng: random.Random, positions: Sequence[int], key_s: int, resize_s: int | None) -> Iterator[Fragment]:
+def _video(
+    rng: random.Random, positions: Sequence[int], key_s: int, resize_s: int | None, large_frames: Sequence[int]
+) -> Iterator[Fragment]:
     size = None
     for number, at in enumerate(positions, 1):
         wanted = (160, 96) if resize_s is None or at < 1000 * resize_s else (192, 112)
@@ -65,6 +67,8 @@ def _video(rng: random.Random, positions: Sequence[int], key_s: int, resize_s: i
         cast.step(key=at % (1000 * key_s) == 0)
         header, frame, is_key = boxes.split_fragment(cast.fragments[-1][1])
         unit = b"\x1e" + marker(Stream.VIDEO, at) * rng.choice((1, 1, 10, 90))  # decoders skip this NAL unit type
+        if at in large_frames:
+            unit += marker(Stream.VIDEO, at) * rng.randrange(1000, 3000)
         units = boxes.picture_of(frame) + len(unit).to_bytes(4) + unit
         yield _fragment(header + boxes.frame(number, FIRST_FRAME_MS + at, units, key=is_key), at, at)
 
@@ -101,6 +105,8 @@ def record_desktop(
     *,
     key_s: int = 30,
     chunk_s: int = 70,
+    chunk_bytes: tuple[int, int] = (1 << 20, 2 << 20),
+    large_frames: Sequence[int] = (),
     resize_s: int | None = None,
     pause_s: tuple[int, int] | None = None,
     events: Sequence[tuple[int, bytes]] = (),
@@ -109,9 +115,10 @@ def record_desktop(
     """Record a clock, and store the session in `home`, whose keys must be unencrypted. Call it outside trio.
 
     `events` are further audit lines, each with the position in ms at which it is written.
+    `large_frames` are the positions in ms of frames that take more than 20 kB.
     """
     rng = random.Random(seed)
-    params = terms(f"desktop {seed}", streams=tuple(Stream), bounds=Bounds(1 << 20, 2 << 20, 1000 * chunk_s))
+    params = terms(f"desktop {seed}", streams=tuple(Stream), bounds=Bounds(*chunk_bytes, 1000 * chunk_s))
     if home is not None:
         secrets = unlock(home, None)
         opening = replace(params.opening, identity=secrets.identity.public)
@@ -120,7 +127,9 @@ def record_desktop(
     paused = range(*(1000 * second for second in pause_s or (0, 0)))
     gaps = [Gap(Millis(ORIGIN + paused.start), Millis(ORIGIN + paused.stop), "the screen was locked")] * bool(paused)
     streams = {
-        Stream.VIDEO: _video(rng, [at for at in range(0, 1000 * seconds, 500) if at not in paused], key_s, resize_s),
+        Stream.VIDEO: _video(
+            rng, [at for at in range(0, 1000 * seconds, 500) if at not in paused], key_s, resize_s, large_frames
+        ),
         Stream.AUDIT: [*_trail(rng, seconds), *(_fragment(text, at, at) for at, text in events)],
         Stream.SOUND: _sound(seconds),
     }

@@ -122,6 +122,19 @@ def test_no_withheld_secret_is_in_the_decrypted_export(seed, cut_points):
     assert exported >= 3
 
 
+def test_frame_larger_than_a_chunk_is_disclosed_whole_or_keeps_its_commitment_keys():
+    large = (4_000, 19_500, 29_500, 40_000)
+    made = record_desktop(seconds=60, key_s=10, chunk_bytes=(19_000, 20_000), large_frames=large)
+    plan = planned(made, withhold=((15_000, 30_000),))
+    assert (plan.withheld, plan.limits) == (((10_000, 30_000),), ())
+    assert leaks(made, plan, (), plan.withheld) == set()
+    readable = decrypted(made, plan)
+    for chunk in made.chunks:
+        for at in markers(Stream.VIDEO, opened(made).decrypt_chunk(chunk)).intersection(large):
+            commitment = keys(made.terms).chunk(chunk.stream, chunk.index).commitment
+            assert (commitment in readable) != is_within(at, plan.withheld), at
+
+
 def test_secrets_are_found_if_cuts_round_outwards(monkeypatch):
     inwards = StreamCuts.ranges
     monkeypatch.setattr(StreamCuts, "ranges", lambda cuts, since, until: inwards(cuts, since, until + 15_000))
