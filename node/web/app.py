@@ -76,6 +76,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.router.dependencies.append(Depends(check_query))
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
+    app.state.previewing = trio.Lock()
     app.state.descriptions, app.state.thumbnails = Descriptions(home), Thumbnails(home, app.state.recordings)
     app.state.addition = None
     app.state.has_onion = has_onion

@@ -76,7 +76,7 @@ async def _preview(request: Request, session: str, fields: Mapping[str, str]) ->
             watched.excerpt = build_preview(watched.recording, manifest, selection)
         return watched.excerpt
 
-    async with request.app.state.opening:  # two requests must not replace a recording's preview at once
+    async with request.app.state.previewing:  # two requests must not replace a recording's preview at once
         return await trio.to_thread.run_sync(load)
 
 

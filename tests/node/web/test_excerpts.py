@@ -21,6 +21,7 @@ from node.sessions.export import proof_page
 from node.wallet.passphrases import unlock
 from node.wallet.vault import seal_vault
 from node.web.accounts import ROLES, Accounts, Scope
+from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
 from pipeline.stream import Stream
 from tests.node.proofs.long_recordings import markers, record_desktop
 from tests.node.web.clients import PHRASE, served, signed_in
@@ -72,6 +73,25 @@ async def test_the_file_has_exactly_what_was_previewed(tmp_path: Path, monkeypat
     assert [entry["action"] for entry in entries if "session" in entry["details"]] == ["watch", *["export excerpt"] * 2]
     assert "exported an excerpt of" in log
     assert "Disclosed: 0:30–1:00, 1:30–2:30" in log
+
+
+async def test_the_player_works_while_a_preview_is_planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with recorded(tmp_path, seconds=20) as (client, accounts, session):
+        statuses = []
+
+        async def play() -> None:
+            with trio.move_on_after(30):
+                statuses.append((await client.get(f"{session}/video.mp4")).status_code)
+
+        def play_and_build(*arguments: Any) -> ExcerptPreview:
+            trio.from_thread.run(play, trio_token=token)
+            return build_preview(*arguments)
+
+        token = trio.lowlevel.current_trio_token()
+        monkeypatch.setattr("node.web.session_pages.excerpts.build_preview", play_and_build)
+        await signed_in(client, accounts)
+        preview = await client.get(f"{session}/excerpt", params={"include": "0:00-0:15"})
+    assert (preview.status_code, statuses) == (200, [200])
 
 
 async def test_mistakes_and_missing_permissions_export_nothing(tmp_path: Path) -> None:
