@@ -1,6 +1,7 @@
 """The `export` command: write a session as a proof bundle that a third party can verify and, optionally, play."""
 
 import argparse
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -54,7 +55,7 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
         console.warn("--playable-passphrase-file is ignored: it applies only with --playable, and without --to.")
     return ExportRequest(
         args.session,
-        args.out,
+        args.out or "excerpt.html",  # --dry-run needs no name
         with_chunks=args.with_chunks,
         anchored=args.anchored,
         from_genesis=args.from_genesis,
@@ -73,6 +74,18 @@ def _span(text: str) -> str:
     """Check a span, and keep it as it was typed for the administrative log."""
     parse_span(text)
     return text
+
+
+def _recipient(text: str) -> str:
+    """Parse an auditor's key. In `extract`, the same option takes a time."""
+    if re.fullmatch(r"\d{1,4}([:.hms]\d{0,3}){1,4}", text):
+        raise value_parsers.InvalidValueError(f"{text!r} is a time, not a key: write --include 10:00-12:00 for a part")
+    return value_parsers.signer(text)
+
+
+def _require_out(args: argparse.Namespace) -> None:
+    if args.out is None and not args.dry_run:
+        raise argparse.ArgumentTypeError("the following arguments are required: --out")
 
 
 def _print_result(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
@@ -166,6 +179,10 @@ def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, 
         else:
             console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
         console.say(f"  lucid-node extract {source} --out video.mp4")
+        if result.excerpt is not None:
+            console.say(
+                "Watch these spans before you send it: a secret may be on the screen outside the withheld times."
+            )
         if page is not None and not keys:
             console.say("The page plays it too. Send the passphrase by another channel than the file.")
     console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")
@@ -197,7 +214,8 @@ def define_export(parser: CommandParser) -> None:
         ],
     )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
-    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    parser.add_argument("--out", metavar="FILE", help="the file to write; required except with --dry-run")
+    parser.finish_arguments = _require_out
     parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
     parser.add_argument(
         "--anchored",
@@ -230,15 +248,15 @@ def define_export(parser: CommandParser) -> None:
     parser.add_argument(
         "--to",
         metavar="KEY",
-        type=value_parsers.signer,
+        type=_recipient,
         action="append",
         help="encrypt the session key to this auditor's identity instead of a passphrase; can be repeated",
     )
-    for option, text in (
+    for *options, text in (
         ("--include", "export an excerpt of this span, such as 10:00-12:00 or 55:00-end; can be repeated"),
-        ("--withhold", "export an excerpt without this span; can be repeated"),
+        ("--withhold", "--exclude", "export an excerpt without this span; can be repeated"),
     ):
-        parser.add_argument(option, metavar="SPAN", type=_span, action="append", default=[], help=text)
+        parser.add_argument(*options, metavar="SPAN", type=_span, action="append", default=[], help=text)
     parser.add_argument(
         "--dry-run", action="store_true", help="show what the excerpt would disclose, and write nothing"
     )

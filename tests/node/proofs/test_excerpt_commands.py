@@ -115,6 +115,18 @@ def test_mistakes_and_failed_checks_write_nothing(made, typed, monkeypatch):
     assert not [*Path().glob("*part*")]
 
 
+def test_exclude_withholds_and_only_a_dry_run_needs_no_file(made, home, typed, capsys):
+    export = (*EXPORT, "--exclude", "0:22-0:27", "--in-page")
+    assert typed(*export, "--dry-run")[1]["excerpt"]["withheld"] == [[20_000, 30_000]]
+    for options, cause in {"": "required: --out", "--from 0:10 --to 0:20": "write --include"}.items():
+        with pytest.raises(SystemExit, match="2"):
+            typed(*export, *options.split())
+        assert cause in capsys.readouterr().err
+    assert not [*Path().glob("*.html")]
+    assert main(["--home", str(home), *export, "--out", "part.html"]) == 0
+    assert "Watch these spans before you send it" in capsys.readouterr().out
+
+
 def test_recorded_file_has_no_excerpt(recorded, typed):
     assert typed(*EXPORT, "--include", "0-end", "--out", "part.tar")[1]["error_id"] == "excerpt_impossible"
 
