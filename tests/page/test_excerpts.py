@@ -207,6 +207,8 @@ async def check_report(page: Browser) -> None:
     await page.says("The fingerprint matches")
     assert await until(page, "$('result').className") == "open"
     assert "intact" not in (await page.text()).lower()
+    await page.press("a[href='#passphrase']")
+    await until(page, "document.activeElement === $('passphrase')")
     await unlock(page, PHRASE.decode())
     await page.says(HEADLINE)
     await page.says("Audit trail: 0:10 to 0:20. Withheld: 0:00 to 0:10 (10 seconds), 0:20 to 1:00 (40 seconds).")

@@ -165,7 +165,8 @@ function technicalDetails({ handover, manifest }, found, isTrusted, everyone) {
 
 function howToWatch(verdict, excerpt) {
   const action = excerpt ? "watchExcerpt" : verdict.sealedDisclosures ? "unlockExcerpt" : "watch"
-  if (isPlayable(verdict)) return [createElement("p", "", { className: "screen" }, createElement("a", label(action), { href: "#watch" }))]
+  const href = action === "unlockExcerpt" ? "#passphrase" : "#watch"
+  if (isPlayable(verdict)) return [createElement("p", "", { className: "screen" }, createElement("a", label(action), { href }))]
   return verdict.withChunks ? [paragraph(label(verdict.handover ? "forIdentity" : "notPlayable"))] : []
 }
 
