@@ -66,7 +66,7 @@ class StoreBusyError(LucidError):
     def __init__(self, path: Path, pid: int | None) -> None:
         owner = "another process" if pid is None else f"process {pid}"
         super().__init__(
-            f"the store in {path} is open in {owner}; stop it, or use its control socket instead of opening the store"
+            f"the store in {path} is open in {owner}; stop it or wait for it (`lucid-node quit` stops a running node)"
         )
         self.path = path
         self.pid = pid
