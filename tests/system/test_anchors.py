@@ -12,6 +12,7 @@ import trio
 from web3 import HTTPProvider, Web3
 
 from pipeline.proofs.archive import entries
+from pipeline.sources.desktop import virtual_display
 from tests.reservations import free_port
 from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import awaited, within
@@ -37,6 +38,30 @@ def workers(daemon: int) -> list[int]:
             if parent == daemon and b"node.chain.worker" in words:
                 pids.append(int(folder.name))
     return pids
+
+
+async def test_excerpt_has_the_anchors_of_its_session() -> None:
+    with tempfile.TemporaryDirectory(prefix="an") as name:
+        homes = Homes(Path(name))
+        homes.make(range(1), "slot_s=1", "hour_slots=3", "era_hours=3", "rank_ms=100", "vote_ms=650")
+        home, auditor, excerpt, phrase = homes.path(0), Path(name, "auditor"), f"{name}/part.tar", f"{name}/phrase"
+        await trio.Path(phrase).write_text("correct horse battery staple")
+        async with homes.daemon(0), virtual_display(320, 240) as display:
+            await typed(home, "record", "--display", display, "--duration", "2s")
+            with within(lambda: "the session's anchors are not final for `verify`"):
+                while (whole := await typed(home, "verify", "last"))["anchored"] != "final":
+                    await trio.sleep(0.5)
+            export = ("export", "last", "--include", "0:00-end", "--playable-passphrase-file", phrase)
+            await typed(home, *export, "--anchored", "--out", excerpt)
+        verify = ("verify", excerpt, "--excerpt", "--passphrase-file", phrase)
+        checked = await typed(auditor, *verify, "--network", str(home / "network"), "--require", "final")
+        assert (checked["anchored"], checked["opened"], checked["closed"]) == (
+            "final",
+            whole["opened"],
+            whole["closed"],
+        )
+        assert checked["excerpt"]["disclosed"]["video"]
+        assert (await typed(auditor, *verify))["anchored"] == "unchecked"
 
 
 async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None:
