@@ -130,7 +130,9 @@ def test_frame_larger_than_a_chunk_is_disclosed_whole_or_keeps_its_commitment_ke
     assert leaks(made, plan, (), plan.withheld) == set()
     readable = decrypted(made, plan)
     for chunk in made.chunks:
-        for at in markers(Stream.VIDEO, opened(made).decrypt_chunk(chunk)).intersection(large):
+        positions = markers(Stream.VIDEO, opened(made).decrypt_chunk(chunk))
+        for at in positions.intersection(large):
+            assert positions == {at}
             commitment = keys(made.terms).chunk(chunk.stream, chunk.index).commitment
             assert (commitment in readable) != is_within(at, plan.withheld), at
 
