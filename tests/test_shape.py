@@ -25,6 +25,8 @@ PACKAGES: Final = ("consensus", "pipeline", "node", "netsim")
 VAGUE: Final = {"utils", "util", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Base")
 DEPTH_MAX = 4
+DEEPER: Final = "node/overlay/replicas/tenancy"
+"""Its parent is full of released modules. It imports some and others import it, so it cannot be a sibling."""
 MODULES_MAX: Final = 20
 """The limit for one directory, not counting `__init__.py`."""
 
@@ -275,7 +277,7 @@ def misleading_names(path: str, text: str) -> set[str]:
 
 
 def of_module(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    if len(path.parts) > DEPTH_MAX:
+    if len(path.parts) > DEPTH_MAX and path.parent.as_posix() != DEEPER:
         yield "nested deeper than package/part/subject/module"
     if {path.stem, *path.parts} & VAGUE:
         yield "a name that says nothing"
