@@ -1,7 +1,7 @@
-"""The test runner: `python -m tests [unit|component|system|extended|all|long] [pytest arguments]`.
+"""The test runner: `python -m tests [unit|component|system|extended|all|ci|long] [pytest arguments]`.
 
 Without any argument it runs most unit and component tests, and one system test for each feature; `extended` runs the
-rest of these tiers and measures the coverage.
+rest of these tiers and measures the coverage. `ci` is `all` without the heavy files of tests/features.py.
 
 Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time,
@@ -17,12 +17,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tests.features import COSTLY_FILES, FEATURE_TESTS
+from tests.features import COSTLY_FILES, FEATURE_TESTS, HEAVY_FILES
 from tests.selection import (
     COMPONENT,
     COSTLY,
@@ -122,7 +122,7 @@ def environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
 
 
-def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
+def plan(tiers: Sequence[Tier], directory: Path, *, heavy: bool = True) -> list[Job]:
     """Return the jobs that run these tiers concurrently.
 
     The component tier and the extended run include the coverage job. The jobs beside it skip its tests, except for
@@ -149,10 +149,10 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     if UNIT in tiers:
         untraced = _UNTRACED if COMPONENT in tiers else ""
         jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"--workers={cores}"]))
-    return jobs
+    return jobs if heavy else [replace(job, marks=f"{job.marks} and not heavy") for job in jobs]
 
 
-def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier, Outcome]]:
+def run_concurrently(tiers: Sequence[Tier], directory: Path, *, heavy: bool) -> list[tuple[Tier, Outcome]]:
     """Run whole tiers at the same time, and print the output of each job when it ends."""
     say(f"== running {', '.join(tier.name for tier in tiers)}; results appear as each part ends")
     start = time.monotonic()
@@ -161,7 +161,7 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
         (directory / name).touch()
     failures_shown = 0
     running = []
-    for job in plan(tiers, directory):
+    for job in plan(tiers, directory, heavy=heavy):
         with (directory / f"{job.name}.log").open("wb") as log:
             running.append((job, job.start(directory, log.fileno())))
     results = []
@@ -186,6 +186,8 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
             say((directory / f"{job.name}.log").read_text(errors="replace").rstrip())
         raise
     write_times(directory / TIMES)
+    if not heavy:
+        say(f"== NOT RUN: the extended tests of {len(HEAVY_FILES)} heavy files; ./lucid test all includes them")
     return [(tier, total(outcome for owner, outcome in results if owner == tier)) for tier in tiers]
 
 
@@ -263,7 +265,8 @@ def say(line: str) -> None:
 def main(arguments: Sequence[str]) -> int:
     """Run the requested tests. Return 0 if they pass, 1 if not, and 130 if interrupted."""
     choices = {tier.name: (tier,) for tier in (*TIERS, LONG)} | {"all": TIERS, "extended": (EXTENDED, COSTLY)}
-    rest = list(arguments)
+    is_ci = list(arguments) == ["ci"]
+    rest = ["all"] if is_ci else list(arguments)
     tiers = choices[rest.pop(0) if rest[0] in choices else "all"] if rest else DEFAULT
     try:
         with tempfile.TemporaryDirectory(prefix="lucid-tests-") as name:
@@ -272,7 +275,7 @@ def main(arguments: Sequence[str]) -> int:
             if rest:
                 ran = [(tier, run_alone(tier, rest, Path(name))) for tier in tiers]
             else:
-                ran = run_concurrently(tiers, Path(name))
+                ran = run_concurrently(tiers, Path(name), heavy=not is_ci)
     except KeyboardInterrupt:
         return 130
     reasons = verdict(ran, selected=bool(rest))

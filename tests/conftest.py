@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
-from tests.features import COSTLY_FILES, is_feature_test
+from tests.features import COSTLY_FILES, HEAVY_FILES, is_feature_test
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import LONG, MARKERS, QUICK, TIERS, is_traced
 
@@ -70,6 +70,10 @@ def pytest_collection() -> Generator[None, object, object]:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if is_feature_test(item.nodeid):
         item.add_marker("feature")
+    elif item.nodeid.startswith(HEAVY_FILES) and (
+        item.nodeid.startswith(COSTLY_FILES) or item.get_closest_marker("system")
+    ):
+        item.add_marker("heavy")
     if item.nodeid.startswith(COSTLY_FILES):
         item.add_marker("costly")
     if is_traced(item.nodeid):

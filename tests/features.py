@@ -168,6 +168,48 @@ COSTLY_FILES: Final = (
 )
 """Files whose unit and component tests are left to the extended run. Each needs about seven CPU-seconds or more."""
 
+HEAVY_FILES: Final = (
+    "tests/netsim/test_adversaries.py",
+    "tests/netsim/test_batch.py",
+    "tests/netsim/test_clubs.py",
+    "tests/netsim/test_copies.py",
+    "tests/netsim/test_economy.py",
+    "tests/netsim/test_fuzz.py",
+    "tests/netsim/test_gossip_attacks.py",
+    "tests/netsim/test_live.py",
+    "tests/netsim/test_network_rules.py",
+    "tests/netsim/test_page.py",
+    "tests/netsim/test_rehearsal.py",
+    "tests/netsim/test_safety.py",
+    "tests/netsim/test_trials.py",
+    "tests/node/overlay/test_sweep.py",
+    "tests/node/sessions/test_catalog.py",
+    "tests/node/sharing/test_typing.py",
+    "tests/node/sharing/test_x11_input.py",
+    "tests/system/test_access.py",
+    "tests/system/test_again.py",
+    "tests/system/test_checkpoints.py",
+    "tests/system/test_circuits.py",
+    "tests/system/test_clock_steps.py",
+    "tests/system/test_closed_terminal.py",
+    "tests/system/test_deskfaults.py",
+    "tests/system/test_devnet.py",
+    "tests/system/test_intent.py",
+    "tests/system/test_jobs.py",
+    "tests/system/test_journey.py",
+    "tests/system/test_leaving.py",
+    "tests/system/test_link_viewer.py",
+    "tests/system/test_logs.py",
+    "tests/system/test_mistakes.py",
+    "tests/system/test_pages.py",
+    "tests/system/test_payout_stages.py",
+    "tests/system/test_peerfaults.py",
+    "tests/system/test_remote.py",
+    "tests/system/test_screen.py",
+    "tests/system/test_service.py",
+)
+"""Files whose extended tests `./lucid test ci` omits. With them, a slow machine exceeds CI's limit of 90 minutes."""
+
 
 def is_feature_test(test_id: str) -> bool:
     """Return whether the table names the test with this pytest node ID, its function or its file."""

@@ -43,6 +43,7 @@ MARKERS: Final = (
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
     "feature: a system test that `./lucid test` runs; set automatically (see tests/features.py)",
     "costly: a test that `./lucid test extended` runs; set automatically (see tests/features.py)",
+    "heavy: an extended test that `./lucid test ci` omits; set automatically (see tests/features.py)",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )

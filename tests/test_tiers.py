@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.__main__ import ROOT, Outcome, counts, plan, progress, total, verdict
-from tests.features import COSTLY_FILES, FEATURE_TESTS, is_feature_test
-from tests.selection import COSTLY, DEFAULT, EXTENDED, FILES, TIERS, TIMES
+from tests.features import COSTLY_FILES, FEATURE_TESTS, HEAVY_FILES, is_feature_test
+from tests.selection import COSTLY, DEFAULT, EXTENDED, FILES, TIERS, TIMES, is_traced
 
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
@@ -69,12 +69,18 @@ def test_default_and_extended_runs_divide_each_tier_without_loss() -> None:
         marks = dict(zip(("component", "system", "long", "feature", "costly"), values, strict=True))
         divided = sum(eval(tier.marks, dict(marks)) for tier in (*DEFAULT, EXTENDED, COSTLY))
         assert divided == sum(eval(tier.marks, dict(marks)) for tier in TIERS) == (not marks["long"]), marks
-    assert [file for file in COSTLY_FILES if not (ROOT / file).is_file()] == []
+    assert [file for file in (*COSTLY_FILES, *HEAVY_FILES) if not (ROOT / file).is_file()] == []
 
 
 def test_coverage_is_measured_once_by_the_extended_and_the_whole_run(tmp_path: Path) -> None:
     for tiers, expected in ((DEFAULT, 0), ((EXTENDED, COSTLY), 1), (TIERS, 1)):
         assert [job.name for job in plan(tiers, tmp_path)].count("coverage") == expected
+
+
+def test_ci_omits_only_heavy_tests_and_none_that_measure_coverage(tmp_path: Path) -> None:
+    reduced = [job.marks for job in plan(TIERS, tmp_path, heavy=False)]
+    assert reduced == [f"{job.marks} and not heavy" for job in plan(TIERS, tmp_path)]
+    assert not any(map(is_traced, HEAVY_FILES))
 
 
 def test_progress_counts_each_file_of_a_job_once(tmp_path: Path) -> None:
