@@ -26,7 +26,7 @@ def links(role: str, path: str, *, has_network: bool) -> list[str]:
         ("observer", True, {"/network", "/governance"}),
         ("reviewer", False, {"/log"}),
         ("operator", False, OPERATOR),
-        ("operator", True, OPERATOR | {"/network", "/earnings", "/payouts", "/governance"}),
+        ("operator", True, OPERATOR | {"/network", "/earnings", "/payouts", "/governance", "/settings/owners"}),
     ],
 )
 def test_each_usable_page_is_two_clicks_away(role: str, has_network: bool, more: set[str]) -> None:
