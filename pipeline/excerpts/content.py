@@ -119,12 +119,17 @@ class Excerpt:
 
     def _read_runs(self, stream: Stream, disclosed: Sequence[Chunk]) -> Iterator[DisclosedRun]:
         previous_start = 0
-        for _, sections in groupby(self._read_sections(stream, disclosed), lambda section: section.run_offset):
-            if run := self._read_run(stream, sections):
-                if run.first < previous_start:
-                    raise MalformedError("the runs are not in the order of their times")
-                previous_start = run.first
-                yield run
+        unread = self._read_sections(stream, disclosed)
+        try:
+            for _, sections in groupby(unread, lambda section: section.run_offset):
+                if run := self._read_run(stream, sections):
+                    if run.first < previous_start:
+                        raise MalformedError("the runs are not in the order of their times")  # noqa: TRY301 - see below
+                    previous_start = run.first
+                    yield run
+        except MalformedError:
+            list(unread)  # a later chunk that fails its proof is the fault to report, as on the auditor's page
+            raise
 
     def _read_run(self, stream: Stream, sections: Iterator[_Section]) -> DisclosedRun | None:
         """Return the time that a run covers, or None if it has no fragment."""

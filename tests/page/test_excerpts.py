@@ -156,6 +156,7 @@ def test_page_agrees_with_python_at_the_edges_of_the_format() -> None:
         recorded.export({Stream.SOUND: whole[Stream.SOUND]}),
         recorded.export({Stream.VIDEO: [half_of_start_box, recorded.between(Stream.VIDEO, 40_000, 50_000)]}),
         sample().file[:-2000],
+        altered(sample(), random.Random(579))[1],  # a malformed run, followed by a chunk without a proof
     ]
     verdicts = call_page("verifyExcerpt", [(file, PHRASE) for file in accepted + refused])
     assert verdicts == [*map(verdict_of_python, accepted + refused)]
