@@ -1,7 +1,6 @@
 """The wiring of the features that connect the node: its peer, contacts, directory entry and desktop tunnels."""
 
 import secrets
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -41,6 +40,7 @@ from node.web.process import WebProcess
 CONTACTS_INTERVAL_MS: Final = 5_000
 FILE_CHECK_DELAY_S: Final = 120
 FILE_CHECK_INTERVAL_S: Final = 6 * 3600
+_COMPARISON_ERRORS: Final = (trio.TooSlowError, PeerUnreachableError, PeerRejectedError, MalformedError, CommandError)
 
 
 class PeerFeature:
@@ -159,11 +159,12 @@ class RevisionFeature:
         while True:
             await trio.sleep(FILE_CHECK_DELAY_S)
             if peers := [*self._context.peer.connected]:
-                with (
-                    trio.move_on_after(EXCHANGE_S),
-                    suppress(PeerUnreachableError, PeerRejectedError, MalformedError, CommandError),
-                ):
-                    await self._compare(secrets.choice(peers))
+                peer = secrets.choice(peers)
+                try:
+                    with trio.fail_after(EXCHANGE_S):
+                        await self._compare(peer)
+                except _COMPARISON_ERRORS as error:
+                    self._context.log.info("revision.unchecked", peer=peer, reason=str(error) or "no answer")
                 await trio.sleep(FILE_CHECK_INTERVAL_S)
 
     async def _compare(self, peer: NodeId) -> None:
