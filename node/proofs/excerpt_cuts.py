@@ -135,7 +135,7 @@ class StreamCuts:
         return sorted(_Point(self._offsets[chunk] + offset, kind, at) for offset, kind, at in points)
 
     def _events(self, plain: bytes) -> Iterator[_Point]:
-        """Yield every time that an audit line tells of. A view receipt has a hash of earlier frames."""
+        """Yield every time that an audit line refers to. A view receipt has a hash of earlier frames."""
         end = 0
         for line in plain.splitlines(keepends=True):
             end += len(line)

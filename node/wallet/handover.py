@@ -22,7 +22,7 @@ from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
 from pipeline.proofs.manifest import Opening
 
 _NONCE: Final = 24
-_WRONG: Final = "the passphrase is wrong: use the one that was chosen for this bundle; nothing was written"
+_WRONG: Final = "the passphrase is wrong: use the one that was chosen for this bundle"
 
 
 def own_session_secret(secrets: Secrets, opening: Opening) -> bytes:

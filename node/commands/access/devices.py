@@ -206,7 +206,9 @@ def run_restart(args: argparse.Namespace, home: Home, console: Console) -> int:
     """End a device's virtual desktop."""
     name = _record(home).find(args.name).name
     was_running = restart_desktop(home, name)
-    ended = f"The desktop of “{name}” and any visit have ended. Its next visit starts anew, with the same files."
+    ended = (
+        f"The desktop of “{name}” and any visit have ended. Its next visit starts a new desktop with the same files."
+    )
     console.say(ended if was_running else f"No virtual desktop of “{name}” is running.")
     console.result({"name": name, "was_running": was_running})
     return DONE

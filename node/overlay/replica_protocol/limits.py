@@ -86,7 +86,7 @@ class ReplicateLimits:
     seeds_max: int = 4
     """Epochs whose seeds are kept, since a challenge may come from a peer that is behind."""
     initial_terms: StorageTerms = ORIGINAL_TERMS
-    """The network's storage terms. A daemon that adopts other terms builds its state machines anew."""
+    """The network's storage terms. A daemon that adopts other terms rebuilds its state machines."""
 
     @property
     def seen_ms(self) -> int:
