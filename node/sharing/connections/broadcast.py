@@ -19,6 +19,8 @@ KEY_REST_S: Final = 2.0
 """On a screen that is never still, a keyframe is due after KEY_FRAMES, or ACTIVE_KEY_MS of use. It would delay the
 echo of a key by a third of a second, so it waits until guests have sent no input for KEY_REST_S.
 """
+FULL_LINK_REST_S: Final = 10.0
+"""A nearly full link needs many seconds to catch up after a keyframe. Before KEY_FRAMES, it takes this longer pause."""
 
 
 class FrameControl(Protocol):
@@ -53,7 +55,9 @@ class Broadcast:
         self._slowed_at = 0.0
         self._since_key = 0
         self._key_at = inf
+        self._key_bytes = 0
         self._input_at = -KEY_REST_S
+        self._bytes_since_input = 0
 
     def join(self, guest: Guest) -> None:
         """Start the video for a new guest."""
@@ -63,6 +67,7 @@ class Broadcast:
     def note_input(self) -> None:
         """Note that a guest is waiting for the effect of a key or the mouse."""
         self._input_at = trio.current_time()
+        self._bytes_since_input = 0
 
     def show(self, fragment: Fragment) -> bool:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
@@ -74,8 +79,9 @@ class Broadcast:
             guest.offer(self._epoch, self.number, frame, is_key=is_key)
         now = trio.current_time()
         self._since_key += 1
+        self._bytes_since_input += len(frame)
         if is_key:
-            self._since_key, self._key_at = 1, now
+            self._since_key, self._key_at, self._key_bytes = 1, now, len(frame)
         elif now - self._input_at >= KEY_REST_S and self._is_keyframe_due(now):
             self._since_key, self._key_at = 0, now
             self._pacing.keyframe()
@@ -84,7 +90,17 @@ class Broadcast:
     def _is_keyframe_due(self, now: float) -> bool:
         elapsed_s = now - self._key_at
         is_in_use = self._input_at > self._key_at or self._since_key >= ACTIVE_FPS * elapsed_s
-        return self._since_key >= KEY_FRAMES or (is_in_use and 1000 * elapsed_s >= ACTIVE_KEY_MS)
+        needs_cut_point = is_in_use and 1000 * elapsed_s >= ACTIVE_KEY_MS
+        return self._since_key >= KEY_FRAMES or (needs_cut_point and self._is_pause_long_enough(now))
+
+    def _is_pause_long_enough(self, now: float) -> bool:
+        """Return whether the links could have carried a keyframe beside the frames since the last input."""
+        pause_s = now - self._input_at
+        return pause_s >= FULL_LINK_REST_S or self._link_rate * pause_s >= self._bytes_since_input + self._key_bytes
+
+    @property
+    def _link_rate(self) -> float:
+        return min((guest.link_rate for guest in self._guests if not guest.watches), default=inf)
 
     async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner's remote viewer until cancelled. `send` must block while its link is busy."""
@@ -112,7 +128,7 @@ class Broadcast:
         if wanted != self._fps:
             self._fps = wanted
             self._pacing.pace(wanted)
-        self._pacing.fit_link(min((guest.link_rate for guest in self._guests if not guest.watches), default=inf))
+        self._pacing.fit_link(self._link_rate)
         self.ask_for_keyframe([*self._guests, *self._owners])
 
     def ask_for_keyframe(self, guests: Sequence[Guest]) -> None:

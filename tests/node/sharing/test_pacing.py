@@ -196,6 +196,20 @@ async def test_keyframe_follows_30_seconds_of_use_once_typing_pauses(autojump_cl
     assert asked == expected
 
 
+@pytest.mark.parametrize(("link_rate", "pause_s"), [(500_000, 2), (150_000, 4.25), (125_000, 10), (0, 10)])
+async def test_keyframe_waits_for_a_longer_pause_on_a_fuller_link(autojump_clock, link_rate, pause_s):
+    asked = []
+    guest = SimpleNamespace(link_rate=link_rate, watches=False)
+    broadcast = Broadcast([guest], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
+    for number in range(55 * 4):
+        picture = bytes(27_500 if number else 160_000)
+        broadcast.show(Fragment(boxes.frame(number, 0, picture, key=not number), 0, 0))
+        if number <= 35 * 4:
+            broadcast.note_input()
+        await trio.sleep(0.25)
+    assert asked == [35 + pause_s]
+
+
 @pytest.mark.parametrize("rate", [125_000, 500_000])
 def test_link_rate_is_learnt_from_large_frames_even_if_they_queue(rate):
     pacer, free_at, round_trip = FramePacer(), 0.0, 0.3
