@@ -15,34 +15,26 @@ from tests.bench import (
     club,
     consensus,
     decade,
-    economy,
-    engines,
     evm,
     idle_member,
     join,
     largebackup,
     largestore,
     link,
-    lookup,
     netagree,
-    netblocks,
     netdht,
     netgossip,
-    netidle,
     netsim,
     netsimdisk,
-    nettransfer,
     office,
     page,
     payday,
     payroll,
-    play,
     proofs,
     record,
     seal,
     search,
     session,
-    sessions,
     startup,
     store,
     striping,
@@ -56,11 +48,8 @@ from tests.bench.measure import machine
 
 PIPELINE = {"seal": seal.main, "verify": verify.main, "record": record.main}
 NET = {
-    "blocks": netblocks.main,
     "gossip": netgossip.main,
     "dht": netdht.main,
-    "idle": netidle.main,
-    "transfer": nettransfer.main,
     "agree": netagree.main,
 }
 OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
@@ -68,18 +57,14 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "largebackup": largebackup.main,
     "consensus": consensus.main,
     "decade": decade.main,
-    "play": play.main,
     "chain": chain.main,
     "club": club.main,
     "evm": evm.main,
     "netsim": netsim.main,
     "disk": netsimdisk.main,
-    "engines": engines.main,
-    "economy": economy.main,
     "largestore": largestore.main,
     "join": join.main,
     "link": link.main,
-    "lookup": lookup.main,
     "member": idle_member.main,
     "office": office.main,
     "page": page.main,
@@ -88,7 +73,6 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "proofs": proofs.main,
     "search": search.main,
     "session": session.main,
-    "sessions": sessions.main,
     "startup": startup.main,
     "store": store.main,
     "striping": striping.main,
@@ -127,10 +111,6 @@ def main() -> int:
         type=_count,
         help="measured rounds (default: 5 after a warm-up round for seal, verify and record; otherwise 3)",
     )
-    parser.add_argument(
-        "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"
-    )
-    parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
     parser.add_argument(
         "--minutes", type=_count, default=60, metavar="N", help="club, member: measured time (default: 60)"
@@ -138,13 +118,12 @@ def main() -> int:
     parser.add_argument(
         "--blocks", type=_count, default=20_000, metavar="N", help="join: minting blocks (default: 20000)"
     )
-    parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument(
         "--only",
         nargs="+",
         default=(),
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 0.4.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
+        help="session: measure only these of lucid, 0.4.0, xrdp, xpra, tigervnc, freerdp, novnc; "
         "link: only share, access, cost (12 minutes) or distant (100 minutes)",
     )
     parser.add_argument(
@@ -207,7 +186,6 @@ def main() -> int:
         help="directory for the input files, which take 2 GB",
     )
     options = parser.parse_args()
-    out = None if options.out is None else options.out.absolute()
     options.folder.mkdir(parents=True, exist_ok=True)
     if not options.json:
         print(machine())
@@ -218,7 +196,6 @@ def main() -> int:
             PIPELINE[name](options.folder.absolute(), options.rounds or 5)
         else:
             options_of = {
-                "netsim": {"large": options.large, "out": out},
                 "session": {
                     "only": options.only,
                     "rtts": options.rtt,
@@ -243,7 +220,6 @@ def main() -> int:
                 "largebackup": {"only": options.sessions},
                 "member": {"minutes": options.minutes},
                 "office": {"hour": options.hour},
-                "sessions": {"before": options.before},
             }
             bench = partial(OVERLAY[name], **options_of.get(name, {}))
             bench(options.folder.absolute(), options.rounds or 3)

@@ -22,7 +22,7 @@ from node.tor.control import TorControl, open_control
 from pipeline.sources.desktop import virtual_display
 from tests.bench import distant_plan as plan
 from tests.bench.browser_guest import TorBrowser, tor_browser
-from tests.bench.distant_guests import make_home, sharing
+from tests.bench.distant_guests import THIS, make_home, sharing
 from tests.bench.measure import table
 from tests.node.tor.allowance import lowest_allowance
 from tests.node.tor.distant_network import distant_network
@@ -35,7 +35,6 @@ VISITS: Final = ((1, 90), (3, 180))
 class CostRow:
     """What the owner's tor did during a visit, including its own housekeeping."""
 
-    product: str
     guests: int
     circuits: int
     rendezvous: int
@@ -83,9 +82,7 @@ async def _stay(browser: TorBrowser, seconds: int, outcomes: list[tuple[int | No
     await browser.page.show("about:blank")
 
 
-async def _visit(
-    name: str, owner: Sequence[str], control: TorControl, browsers: Sequence[TorBrowser], seconds: int
-) -> CostRow:
+async def _visit(owner: Sequence[str], control: TorControl, browsers: Sequence[TorBrowser], seconds: int) -> CostRow:
     counter, outcomes = _Counter(), list[tuple[int | None, int]]()
     async with virtual_display(320, 240) as display, trio.open_nursery() as nursery:
         await nursery.start(counter.follow, control)
@@ -100,31 +97,30 @@ async def _visit(
         nursery.cancel_scope.cancel()
     allowance = floor(min(map(lowest_allowance, counter.created.values())))
     counts = counter.circuits, counter.rendezvous, counter.failed, counter.uploads
-    return CostRow(name, len(browsers), *counts, allowance, *map(list, zip(*outcomes, strict=True)))
+    return CostRow(len(browsers), *counts, allowance, *map(list, zip(*outcomes, strict=True)))
 
 
-async def measure_cost(folder: Path, layout: int, programs: dict[str, Sequence[str]]) -> list[CostRow]:
-    """Count the visits of each program, which has a tor to itself."""
+async def measure_cost(folder: Path, layout: int) -> list[CostRow]:
+    """Count the circuits of each visit."""
     rows, browsers = list[CostRow](), list[TorBrowser]()
     async with distant_network(folder / "cost", layout, plan.RELAYS) as network, AsyncExitStack() as stack:
         for number in range(max(guests for guests, _ in VISITS)):
             tor = await network.net.client(number)
             browsers.append(await stack.enter_async_context(tor_browser(folder / f"browser{number}", tor.socks)))
-        for number, (name, program) in enumerate(programs.items(), len(browsers)):
-            tor = await network.net.client(number)
-            owner = await make_home(program, folder / f"owner{number}", tor, network.torrc)
-            async with open_control(tor.control) as control:
-                for guests, seconds in VISITS:
-                    rows.append(await _visit(name, owner, control, browsers[:guests], seconds))
-                    print(f"  {rows[-1]}", file=sys.stderr, flush=True)
+        tor = await network.net.client(len(browsers))
+        owner = await make_home(THIS, folder / "owner", tor, network.torrc)
+        async with open_control(tor.control) as control:
+            for guests, seconds in VISITS:
+                rows.append(await _visit(owner, control, browsers[:guests], seconds))
+                print(f"  {rows[-1]}", file=sys.stderr, flush=True)
     return rows
 
 
 def print_cost(rows: Sequence[CostRow]) -> None:
     """Print a row for each visit."""
-    lines = [["", "guests", "circuits", "to guests", "failed", "uploads", "lowest allowance", "first spare s", "open"]]
+    lines = [["guests", "circuits", "to guests", "failed", "uploads", "lowest allowance", "first spare s", "open"]]
     for row in rows:
         counts = row.guests, row.circuits, row.rendezvous, row.failed, row.uploads, row.allowance
         per_guest = (" ".join(map(str, values)) for values in (row.spare_s, row.open_circuits))
-        lines.append([row.product, *map(str, counts), *per_guest])
+        lines.append([*map(str, counts), *per_guest])
     table(lines)

@@ -1,6 +1,6 @@
-"""Benchmark of what an idle member of a club of three voters sends and stores, beside release 0.3.0.
+"""Benchmark of what an idle member of a club of three voters sends and stores.
 
-Each version runs two clubs on loopback. One has mainnet's timing. Blocks carry a mint only from the second era, which
+Two clubs run on loopback. One has mainnet's timing. Blocks carry a mint only from the second era, which
 is a week away there, so the other club has 3 s slots and short eras, and is measured in its second era and later.
 """
 
@@ -22,18 +22,17 @@ from node.chain.execution.evm import Evm
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import chain_law_of
 from node.network_spec.membership import load
-from node.network_spec.network_file import TIMINGS, Mode, Timing
+from node.network_spec.network_file import TIMINGS, Carrier, Mode, Timing
 from node.store.chainrows import open_rows
+from node.testbed.devnet import create_nodes
 from pipeline.child import child
 from tests.bench.measure import table
-from tests.released.archives import check_out_program
 
 MEMBERS: Final = 3
 FAST: Final = Timing(slot_s=3, hour_slots=30, era_hours=3, month_hours=12, rank_ms=250, vote_ms=1_900, window_days=30)
 WARM_UP_S: Final = 330
 """Long enough for FAST's first era, and between two mainnet blocks."""
 SLOTS_A_YEAR: Final = 262_800
-CREATE: Final = "from node.testbed.devnet import *; create_nodes(Path({!r}), 3, Carrier.LOOPBACK, {!r}, founders=3)"
 
 
 def _counts(folder: Path) -> Counter[str]:
@@ -78,10 +77,10 @@ def _pruned_bytes(home: Home, blocks: int) -> int:
     return sizes[0] - sizes[1]
 
 
-async def _measure(python: list[str], folder: Path, timing: Timing, seconds: int) -> dict[str, float]:
+async def _measure(folder: Path, timing: Timing, seconds: int) -> dict[str, float]:
     """Run one club, and return a member's average bytes per block."""
     folder.mkdir()
-    await trio.run_process([*python, "-c", CREATE.format(str(folder), timing)])
+    create_nodes(folder, MEMBERS, Carrier.LOOPBACK, timing, founders=MEMBERS)
     start = trio.current_time() + WARM_UP_S
     async with AsyncExitStack() as stack:
         for number in range(MEMBERS):
@@ -89,7 +88,15 @@ async def _measure(python: list[str], folder: Path, timing: Timing, seconds: int
             # Pruning would hide the growth, so it is measured afterwards.
             home.settings.write_text(home.settings.read_text().replace('# keep = "auto"', 'keep = ""'))
             script = Path(__file__).with_name("counted_daemon.py")
-            command = [*python, str(script), str(folder / f"sent{number}"), "run", "--home", str(home.path)]
+            command = [
+                sys.executable,
+                "-P",
+                str(script),
+                str(folder / f"sent{number}"),
+                "run",
+                "--home",
+                str(home.path),
+            ]
             log = stack.enter_context(home.log.open("ab")).fileno()
             await stack.enter_async_context(
                 child(command, stdout=subprocess.DEVNULL, stderr=log, ending=signal.SIGTERM)
@@ -112,14 +119,12 @@ def main(folder: Path, _: int, *, minutes: int = 60) -> None:
     results: dict[str, dict[str, float]] = {}
 
     async def measure_all(root: Path) -> None:
-        async def measure(name: str, python: list[str], timing: Timing) -> None:
-            results[name] = await _measure(python, root / name, timing, 60 * minutes)
+        async def measure(name: str, timing: Timing) -> None:
+            results[name] = await _measure(root / name, timing, 60 * minutes)
 
-        versions = {"0.3.0": check_out_program("c0da4dcd", root / "release")[:-2], "this": [sys.executable, "-P"]}
         async with trio.open_nursery() as nursery:
-            for version, python in versions.items():
-                nursery.start_soon(measure, f"mainnet-{version}", python, TIMINGS[Mode.MAINNET])
-                nursery.start_soon(measure, f"minting-{version}", python, FAST)
+            nursery.start_soon(measure, "mainnet", TIMINGS[Mode.MAINNET])
+            nursery.start_soon(measure, "minting", FAST)
 
     with tempfile.TemporaryDirectory(prefix="bc-") as name:
         trio.run(measure_all, Path(name))

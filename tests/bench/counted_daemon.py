@@ -1,4 +1,4 @@
-"""Runs a daemon of any version since 0.3.0, and logs the size of everything that it sends to peers.
+"""Runs a daemon, and logs the size of everything that it sends to peers.
 
 `python counted_daemon.py LOG ARGUMENTS…` appends a line `NAME BYTES` for each frame of a channel, and a line
 `wire BYTES` for each write to a connection.

@@ -208,8 +208,7 @@ async def measure_distant(
     folder: Path, layouts: Sequence[int], sessions: int, *, is_short: bool = False
 ) -> dict[str, DistantResult]:
     """Run that many sessions of every product on each layout."""
-    version, commit = ("0.4.0", "38064ca7") if is_short else ("0.3.0", "c0da4dcd")
-    release, results = check_out_program(commit, folder / "release"), defaultdict(DistantResult)
+    results = defaultdict(DistantResult)
     for seed in layouts:
         own = folder / f"d{seed}"
         async with AsyncExitStack() as stack:
@@ -221,10 +220,12 @@ async def measure_distant(
             products = {
                 THIS_BY_CONNECT: await lucid(stack, own / "a", tors, THIS, in_browser=False),
                 THIS_IN_BROWSER: await lucid(stack, own / "b", tors, THIS, in_browser=True),
-                f"{version}, connect": await lucid(stack, own / "c", tors, release, in_browser=False),
-                f"{version}, browser": await lucid(stack, own / "d", tors, release, in_browser=True),
             }
-            if not is_short:
+            if is_short:
+                release = check_out_program("38064ca7", own / "release")
+                products["0.4.0, connect"] = await lucid(stack, own / "c", tors, release, in_browser=False)
+                products["0.4.0, browser"] = await lucid(stack, own / "d", tors, release, in_browser=True)
+            else:
                 products["noVNC"] = await novnc(stack, own / "n", tors)
             layout = _Layout(seed, network, tors, tuple(controls), await tor.serve(service), products, results)
             for number in range(sessions):

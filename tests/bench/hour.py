@@ -10,6 +10,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from pipeline.video.boxes import frame
+from pipeline.video.fmp4 import boxes
+from pipeline.video.samples import read
 from tests.pipeline.films import ffmpeg
 
 WIDTH, HEIGHT, LINE = 1280, 720, 16
@@ -54,6 +57,27 @@ def as_film(folder: Path) -> bytes:
         return ffmpeg(*source, *encoder)
     finally:
         raw.unlink()
+
+
+def of_frames(minute: bytes, minutes: int) -> Iterator[bytes]:
+    """Repeat one minute of video as Lucid records it, with one fragment per frame and timestamps in ms."""
+    samples = read([minute], {})
+    keys, times = set(samples.keys), list[int]()
+    for duration in samples.durations:
+        times.append((times[-1] if times else 0) + duration)
+    frames = [minute[offset : offset + size] for offset, size in zip(samples.offsets, samples.sizes, strict=True)]
+    starts = [1000 * (time - samples.durations[0]) // samples.scale for time in times]
+    first = next(offset for name, offset, _, _ in boxes([minute]) if name == b"moof")
+    scaled = bytearray(minute[:first])
+    struct.pack_into(">I", scaled, scaled.index(b"mdhd") + 16, 1000)
+    yield bytes(scaled.replace(b"iso6", b"lucd"))
+    for number in range(minutes):
+        yield b"".join(
+            [
+                frame(number * len(frames) + count, number * 60_000 + ms, data, key=count in keys)
+                for count, (ms, data) in enumerate(zip(starts, frames, strict=True))
+            ]
+        )
 
 
 def as_instructions() -> Iterator[str]:

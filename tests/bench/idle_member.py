@@ -1,6 +1,6 @@
-"""Benchmark of an idle member's memory, CPU time and fsyncs, beside release 0.4.0 in the same run.
+"""Benchmark of an idle member's memory, CPU time and fsyncs.
 
-Each version runs three voters on loopback with mainnet's timing. The last runs under strace, which counts its fsyncs.
+Three voters run on loopback with mainnet's timing. The last runs under strace, which counts its fsyncs.
 Memory and CPU time are the averages of the other two, with their child processes.
 """
 
@@ -18,11 +18,11 @@ from typing import Final
 
 import trio
 
-from node.network_spec.network_file import TIMINGS, Mode
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.testbed.devnet import create_nodes
 from pipeline.child import child
-from tests.bench.club import CREATE, MEMBERS
+from tests.bench.club import MEMBERS
 from tests.bench.measure import cpu_of, table
-from tests.released.archives import check_out_program
 
 WARM_UP_S: Final = 150
 SAMPLE_S: Final = 10
@@ -58,17 +58,16 @@ def _fsyncs(trace: Path) -> Counter[str]:
     return Counter(name or "the directory" for name in re.findall(rf"sync\(\d+<{home}/?\.?(\w*)", trace.read_text()))
 
 
-async def _measure(python: list[str], folder: Path, seconds: int) -> dict[str, str]:
-    folder.mkdir()
-    await trio.run_process([*python, "-c", COMPILE])
-    await trio.run_process([*python, "-c", CREATE.format(str(folder), TIMINGS[Mode.MAINNET])])
+async def _measure(folder: Path, seconds: int) -> dict[str, str]:
+    await trio.run_process([sys.executable, "-P", "-c", COMPILE])
+    create_nodes(folder, MEMBERS, Carrier.LOOPBACK, TIMINGS[Mode.MAINNET], founders=MEMBERS)
     trace = folder / "trace"
     async with AsyncExitStack() as stack:
         daemons = []
         for number in range(MEMBERS):
             home = folder / str(number)
             tracer = [*STRACE, str(trace)] if number == MEMBERS - 1 else []
-            command = [*tracer, *python, "-m", "node", "run", "--home", str(home)]
+            command = [*tracer, sys.executable, "-P", "-m", "node", "run", "--home", str(home)]
             log = stack.enter_context((home / "log").open("ab")).fileno()
             daemon = child(command, stdout=subprocess.DEVNULL, stderr=log, ending=signal.SIGTERM)
             daemons.append((await stack.enter_async_context(daemon)).pid)
@@ -89,18 +88,6 @@ async def _measure(python: list[str], folder: Path, seconds: int) -> dict[str, s
 def main(folder: Path, _: int, *, minutes: int = 60) -> None:
     """Run the benchmark and print its table."""
     del folder  # the path of a control socket must be short
-    results: dict[str, dict[str, str]] = {}
-
-    async def measure_both(root: Path) -> None:
-        async def measure(version: str, python: list[str]) -> None:
-            results[version] = await _measure(python, root / version, 60 * minutes)
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(measure, "0.4.0", check_out_program("38064ca7", root / "release")[:-2])
-            nursery.start_soon(measure, "this", [sys.executable, "-P"])
-
     with tempfile.TemporaryDirectory(prefix="bm-") as name:
-        trio.run(measure_both, Path(name))
-    versions = sorted(results)
-    names = sorted({name for result in results.values() for name in result})
-    table([("", *versions), *((name, *(results[version].get(name, "0") for version in versions)) for name in names)])
+        results = trio.run(_measure, Path(name), 60 * minutes)
+    table([("", "measured"), *results.items()])

@@ -1,4 +1,4 @@
-"""Benchmark of sharing by link, beside 0.3.0 and noVNC in the same browser, over a private Tor network.
+"""Benchmark of sharing by link, beside noVNC in the same browser, over a private Tor network.
 
     Firefox ── simulated link ── tor ── private Tor network ── tor ── `share --link`, or websockify and TigerVNC
 
@@ -42,14 +42,12 @@ from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, share_x_cookie
 from tests.bench.session import KEYS, MBIT, SETTLE_S, type_keys, working
 from tests.bench.unattended import AccessRow, measure_access, print_access
-from tests.released.archives import check_out_program
 from tests.system.waiting import awaited
 
 RTTS: Final = (0, 300)
 PARTS: Final = ("share", "access", "cost", "distant")
 PINGS: Final = 7
 ONE_CIRCUIT: Final = "Lucid, one circuit"
-Programs = dict[str, Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +101,7 @@ async def _round_trip_ms(socks: Path, echo: Onion) -> int:
 
 
 @asynccontextmanager
-async def _share(
-    program: Sequence[str], home: Path, torrc: str, display: str, settings: str
-) -> AsyncIterator[tuple[str, float]]:
+async def _share(home: Path, torrc: str, display: str, settings: str) -> AsyncIterator[tuple[str, float]]:
     """Run `share --link` in a new data directory. Yield the link and the seconds until it was reachable."""
     home.mkdir(mode=0o700)
     (home / "torrc").write_text(torrc)
@@ -113,9 +109,7 @@ async def _share(
         (home / "config.toml").write_text(settings)
     (passphrase := home.with_suffix(".passphrase")).write_text(secrets.token_hex())
     started = time.monotonic()
-    async with sharing(
-        [*program, "--home", str(home), "--json"], display, "--passphrase-file", str(passphrase)
-    ) as share:
+    async with sharing([*THIS, "--home", str(home), "--json"], display, "--passphrase-file", str(passphrase)) as share:
         yield share["link"], round(time.monotonic() - started, 2)
 
 
@@ -131,17 +125,15 @@ async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[
     return first, round(statistics.median(took)), round(max(took)), sum(map(bool, took))
 
 
-async def _compare(
-    folder: Path, torrc: str, browser: TorBrowser, host: Tor, line: Callable[..., Row], programs: Programs
-) -> list[Row]:
+async def _compare(folder: Path, torrc: str, browser: TorBrowser, host: Tor, line: Callable[..., Row]) -> list[Row]:
     """Measure all products in one browser. `line` makes a row from a product's name and its figures."""
     rows = []
-    for number, (name, program) in enumerate(programs.items()):
+    for number, name in enumerate(("Lucid", ONE_CIRCUIT)):
         settings = "[tor]\nseveral_circuits = false\n" * (name == ONE_CIRCUIT)
         async with (
             virtual_display(*SIZE) as display,
             working(display, "scrolling"),
-            _share(program, folder / f"home{number}", torrc, display, settings) as (link, reachable),
+            _share(folder / f"home{number}", torrc, display, settings) as (link, reachable),
         ):
             figures = await _visit(browser, link, asks_consent=True)
             rows.append(line(f"{name} ({await browser.page.run('return lucid.decoder')})", reachable, *figures))
@@ -170,7 +162,6 @@ async def _measure(
     folder: Path, rtts: Sequence[int], mbit: float, parts: Sequence[str], rounds: int
 ) -> tuple[list[Row], list[AccessRow]]:
     rows, access_rows = list[Row](), list[AccessRow]()
-    programs = {"Lucid": THIS, ONE_CIRCUIT: THIS, "0.3.0": check_out_program("c0da4dcd", folder / "0.3.0")}
     async with (
         tor_network(folder / "net") as net,
         open_tor(ManagedTor(folder / "host", net.torrc), TorLimits()) as host,
@@ -184,7 +175,7 @@ async def _measure(
             own = folder / str(number)
             async with _distant_browser(own, added_ms, mbit, client.socks, host) as (browser, round_trip):
                 if part == "share":
-                    rows += await _compare(own, net.torrc, browser, host, partial(Row, added_ms, round_trip), programs)
+                    rows += await _compare(own, net.torrc, browser, host, partial(Row, added_ms, round_trip))
                 else:
                     access_rows.append(await measure_access(own, net.torrc, browser, rounds, added_ms, round_trip))
     return rows, access_rows
@@ -227,8 +218,7 @@ def main(
         if nearby := [part for part in parts if part in {"share", "access"}]:
             rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, nearby, rounds)
         if "cost" in parts:
-            programs = {"Lucid": THIS, "0.4.0": check_out_program("38064ca7", Path(folder, "0.4.0"))}
-            cost_rows = trio.run(measure_cost, Path(folder), (layouts or LAYOUTS)[0], programs)
+            cost_rows = trio.run(measure_cost, Path(folder), (layouts or LAYOUTS)[0])
         if "distant" in parts:
             distant = trio.run(
                 partial(measure_distant, is_short=is_short), Path(folder), layouts or LAYOUTS, sessions or SESSIONS

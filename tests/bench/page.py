@@ -1,15 +1,12 @@
-"""Benchmark of the web UI: playback of a one-hour recording, API calls, and loading the overview over Tor.
+"""Benchmark of the web UI: playback of a one-hour recording, and API calls.
 
 Playback is compared with the players of Guacamole and asciinema, whose pages are in `others/`. All play the same hour
 (tests/bench/hour.py) in Chromium, through a relay that counts the bytes received. API calls are made one at a time on
-one connection, and compared with an empty application on the same server. Their CPU time is the sum over the daemon,
-the web process and their children. The private Tor network runs on this machine,
-so a request passes six relays but has no real network latency.
+one connection. Their CPU time is the sum over the daemon, the web process and their children.
 """
 
 import io
 import os
-import secrets
 import socket
 import subprocess
 import sys
@@ -21,23 +18,15 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from node.control.client import ask
 from node.home.data_directory import Home
-from node.testbed.tor_network import tor_network
-from node.tor.interface import ManagedTor, TorLimits
-from node.tor.onion import parse_onion, reader_key
-from node.tor.supervisor import open_tor
 from node.web.accounts import Accounts, Scope
-from node.web.process import ONION_PORT
-from pipeline.child import child
-from tests.bench import search
-from tests.bench.hour import MINUTES, as_cast, as_film, as_instructions
+from tests.bench.hour import MINUTES, as_cast, as_film, as_instructions, of_frames
 from tests.bench.measure import cpu_of, spread, table
-from tests.bench.play import of_frames
 from tests.bench.relay import Relay, relayed
 from tests.bench.sessions import fill
 from tests.browser import Browser, browser
@@ -67,8 +56,6 @@ SEEK: Final = """window.took = 0
 opened.then(async seek => { const began = performance.now(); await seek(%d); window.took = performance.now() - began })"""  # noqa: E501
 PATIENCE_S: Final = 600
 """The timeout for one seek."""
-LOADED: Final = """const [page] = performance.getEntriesByType("navigation")
-return [page.loadEventEnd, 1 + performance.getEntriesByType("resource").length]"""
 
 
 async def _measure_player(tab: Browser, relay: Relay, url: str, script: str = "") -> dict[str, float]:
@@ -124,10 +111,10 @@ def _create_home(homes: Homes, *timing: str) -> None:
 
 
 @asynccontextmanager
-async def _daemon_with_web_ui(homes: Homes, more: str = "") -> AsyncIterator[int]:
+async def _daemon_with_web_ui(homes: Homes) -> AsyncIterator[int]:
     """Run the first node's daemon with the web UI enabled, and yield its port."""
     port, settings = free_port(), homes.path(0) / "config.toml"
-    settings.write_text(f'{settings.read_text()}\n[web]\nlisten = "127.0.0.1:{port}"\n{more}')
+    settings.write_text(f'{settings.read_text()}\n[web]\nlisten = "127.0.0.1:{port}"\n')
     async with homes.daemon(0):
         await homes.until(0, lambda status: status["web"] is not None)
         yield port
@@ -217,25 +204,21 @@ def _cpu_of_descendants(words: str = "") -> float:
 
 
 async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float]]]:
-    """Measure the requests of a node with many sessions, and of an empty application. The first round is a warm-up."""
-    bare, accounts = free_port(), Accounts(Home(homes.path(0)).web)
+    """Measure the requests of a node with many sessions. The first round is a warm-up."""
+    accounts = Accounts(Home(homes.path(0)).web)
     asked = {
-        "an application that does nothing": "/",
         "/api/v1/status": "/api/v1/status",
         "/api/v1/sessions?limit=20": "/api/v1/sessions?limit=20",
         "/ (the overview)": "/",
     }
     seen: dict[str, list[dict[str, float]]] = {name: [] for name in asked}
-    async with child([sys.executable, "-P", "-m", "tests.bench.bare", str(bare)]), _daemon_with_web_ui(homes) as port:
-        with trio.fail_after(60):
-            while not await _listens(bare):
-                await trio.sleep(0.1)
+    async with _daemon_with_web_ui(homes) as port:
         await _until_reviewed(homes.path(0))
         for turn in range(rounds + 1):
-            for at, (name, path) in enumerate(asked.items()):
+            for name, path in asked.items():
                 token = accounts.issue_token(f"{time.time_ns()}", frozenset(Scope))
                 before = _cpu_of_descendants(), _cpu_of_descendants(DAEMON)
-                rate = await trio.to_thread.run_sync(_rate, port if at else bare, path, token)
+                rate = await trio.to_thread.run_sync(_rate, port, path, token)
                 measured = {
                     "CPU per request, ms": 1000 * (_cpu_of_descendants() - before[0]) / CALLS,
                     "of which in the daemon": 1000 * (_cpu_of_descendants(DAEMON) - before[1]) / CALLS,
@@ -253,38 +236,6 @@ async def _until_reviewed(home: Path) -> None:
             await trio.sleep(1)
 
 
-async def _listens(port: int) -> bool:
-    try:
-        await (await trio.open_tcp_stream("127.0.0.1", port)).aclose()
-    except OSError:
-        return False
-    return True
-
-
-async def _over_tor(folder: Path, rounds: int) -> list[dict[str, float]]:
-    """Measure loading the overview through the node's onion service, in a fresh browser, once the circuit is built."""
-    seen, secret = [], secrets.token_bytes(32)
-    async with (
-        tor_network(folder / "net") as net,
-        open_tor(ManagedTor(folder / "reader", net.torrc), TorLimits()) as reader,
-    ):
-        homes = Homes(folder, net.torrc)
-        _create_home(homes)
-        async with _daemon_with_web_ui(homes, f'reader = "{reader_key(secret)}"\n'):
-            statuses = await homes.until(0, lambda status: status["web"]["onion"] is not None)
-            onion = parse_onion(statuses[-1]["web"]["onion"])
-            await reader.add_reader(onion, secret)
-            for _ in range(rounds):
-                async with relayed(lambda: reader.dial(onion, ONION_PORT, "page")) as (relay, where):
-                    async with browser("chromium") as tab:
-                        await _sign_in(tab, where, Home(homes.path(0)))
-                        relay.bytes = 0
-                        await tab.show(f"{where}/")
-                        ms, requests = await tab.run(LOADED)
-                        seen.append({"loaded, s": ms / 1000, "requests": requests, "kB": relay.bytes / 1e3})
-    return seen
-
-
 def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> list[list[str]]:
     """Return table rows with a row per metric and a column per subject."""
     names = next(iter(seen.values()))[0]
@@ -295,8 +246,8 @@ def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> li
     return [[head, *seen], *rows]
 
 
-def main(folder: Path, rounds: int) -> dict[str, Any]:
-    """Run the benchmark, print its table and return the measurements."""
+def main(folder: Path, rounds: int) -> None:
+    """Run the benchmark and print its tables."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
         homes, many = Homes(Path(name) / "one"), Homes(Path(name) / "many")
         _create_home(homes)
@@ -306,7 +257,3 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
         trio.run(fill, Home(many.path(0)), MANY, LONG_HOURS)
         calls = trio.run(_calls, many, rounds)
         table(_columns(f"{MANY} sessions, the newest of {LONG_HOURS} hours", calls))
-    with tempfile.TemporaryDirectory(prefix="bp") as name:  # short, because socket paths are limited to 107 bytes
-        over_tor = trio.run(_over_tor, Path(name), rounds)
-        table(_columns("the overview", {"over Tor": over_tor}))
-    return {"played": played, "calls": calls, "over_tor": over_tor, "search": search.main(folder, rounds)}

@@ -1,7 +1,7 @@
 """Benchmark of search: the share of on-screen words that are found, the cost of indexing, and the time of a search.
 
-`./lucid bench page` includes it. Searches go to a daemon with 10,000 labelled sessions. Their index is synthetic, with
-as much text in each hour as the office workload produces.
+Searches go to a daemon with 10,000 labelled sessions. Their index is synthetic, with as much text in each hour as the
+office workload produces.
 """
 
 import io

@@ -31,7 +31,7 @@ from tests.bench.line import Line, line, onions
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
 from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, Size, share_x_cookie
-from tests.bench.sharing import LATEST_RELEASE, LUCID, RELEASE
+from tests.bench.sharing import LUCID, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
@@ -45,7 +45,7 @@ OWN_S, SETTLE_S, LAST_S, FIRST_S = 2.0, 1.0, 4.0, 30.0
 IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
 """The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
-REMOTES: Final = (LUCID, LATEST_RELEASE, RELEASE, *PEERS, NOVNC)
+REMOTES: Final = (LUCID, RELEASE, *PEERS, NOVNC)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class Row:
     frame_cpu_ms: float | None
     """The CPU time for each frame that the guest saw."""
     cpu_ratio: float | None = None
-    """`cpu` divided by that of release 7bd35fb, if the run includes it."""
+    """`cpu` divided by that of the last release, if the run includes it."""
 
 
 def _tree(pid: int) -> list[int]:
@@ -254,7 +254,8 @@ def _print(rows: Sequence[Row], size: str, kind: str) -> None:
         figures = (None if is_idle else row.pictures_s, row.kb_s, row.cpu, row.frame_cpu_ms, row.cpu_ratio)
         start = [row.product, "idle", f"{row.first_picture_s:g}", ""] if is_idle else ["", row.load, "", keys]
         lines.append([*start, *("" if figure is None else f"{figure:g}" for figure in figures)])
-    table(lines)
+    has_ratios = any(row.cpu_ratio is not None for row in rows)
+    table(lines if has_ratios else [cells[:-1] for cells in lines])
 
 
 def main(
@@ -271,6 +272,9 @@ def main(
     as_json: bool = False,
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only`."""
+    names = [remote.name.lower() for remote in REMOTES]
+    if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
+        sys.exit(f"there is no product {unknown[0]}: choose from {', '.join(names)}")
     remotes = [one for one in REMOTES if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
     suffix = (f", {mbit:g} Mbit/s" if mbit else "") + ", jitter and stalls" * jitters
     lines: Mapping[str, Lines] = {

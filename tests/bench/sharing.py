@@ -8,7 +8,7 @@ import io
 import json
 import os
 import signal
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 from fractions import Fraction
 from functools import partial
@@ -32,7 +32,7 @@ from pipeline.video.boxes import picture_of
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 from tests.bench.desk import SIDE, SQUARES, band_top
 from tests.bench.remotes import Guest, Host, Remote, Seen, Size, add_reading
-from tests.released.archives import check_out_program, unpack_program
+from tests.released.archives import check_out_program
 from tests.system.homes import Homes
 
 
@@ -137,13 +137,12 @@ async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> Async
 
 
 @asynccontextmanager
-async def _shared_by_release(unpack: Callable[[Path], list[str]], folder: Path, size: Size) -> AsyncIterator[Host]:
-    """Run the `share` command of a release. The daemons, which are not measured, are those of this checkout."""
-    unpack(folder / "release")
+async def _shared_by_release(folder: Path, size: Size) -> AsyncIterator[Host]:
+    """Run the `share` command of 0.4.0. The daemons, which are not measured, are those of this checkout."""
+    check_out_program("38064ca7", folder / "release")
     async with _shared(folder, size, ["env", f"PYTHONPATH={folder / 'release'}"]) as host:
         yield host
 
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
-RELEASE = Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, unpack_program))
-LATEST_RELEASE = Remote("0.4.0", LUCID.programs, partial(_shared_by_release, partial(check_out_program, "38064ca7")))
+RELEASE = Remote("0.4.0", LUCID.programs, _shared_by_release)
