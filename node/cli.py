@@ -153,7 +153,7 @@ def _lazy_parser() -> CommandParser:
     program.keep_abbreviations("--help", "--home")
     program.common = COMMON
     program.add_global_options()
-    program.set_defaults(full_parser=parser, keeps_root=False)
+    program.set_defaults(full_parser=parser, keeps_root=False, installs_service=False)
     for group, commands in COMMANDS.items():
         for name, summary, module in commands:
             program.add_command(name, summary, partial(_define, module), aliases=ALIASES.get(name, ()), group=group)
@@ -188,7 +188,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             report_error(error)
             raise SystemExit(error.code) from None
         console.as_json = invocation.as_json
-        home = data_directory.home(invocation.home)
+        home = invocation.find_home()
         other_home = home if invocation.home and not _is_default(home) else None
         return invocation.run(home, console, crash_directories.append)
 

@@ -21,6 +21,15 @@ class Invocation:
         self.home: str | None = self._args.home
         self.as_json: bool = self._args.json
 
+    def find_home(self) -> data_directory.Home:
+        """Return the command's data directory. Raises UsageError.
+
+        sudo changes HOME, but users who install a service with it mean their own data directory.
+        """
+        if not self.home and self._args.installs_service and (home := data_directory.sudo_user_home()):
+            return home
+        return data_directory.home(self.home)
+
     def run(self, home: data_directory.Home, console: Console, on_directory: Callable[[Path], None]) -> int:
         """Run the command and return its exit code. `on_directory` gets the data directory once it may be written."""
         args = self._args

@@ -409,6 +409,19 @@ def home(option: str | None) -> Home:
         ) from None
 
 
+def sudo_user_home() -> Home | None:
+    """Return ~/.lucid of the user who ran sudo, if it exists and root has no data directory of its own."""
+    import pwd  # Unix only
+
+    if os.geteuid() != 0 or os.environ.get("LUCID_HOME") or os.path.lexists(home(None).path):
+        return None
+    try:
+        path = Path(pwd.getpwnam(os.environ["SUDO_USER"]).pw_dir, ".lucid")
+    except KeyError:
+        return None
+    return Home(path) if os.path.lexists(path) else None
+
+
 def _user_home() -> Path:
     """Return the user's home directory from HOME or the password database. A container's user may have neither."""
     if portability.IS_WINDOWS:

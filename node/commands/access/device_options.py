@@ -217,7 +217,7 @@ def add_changeable_options(parser: CommandParser, *, is_new: bool) -> None:
 
 def add_device_options(parser: CommandParser) -> None:
     """Add the options of a new device."""
-    parser.set_defaults(keeps_root=True)
+    parser.set_defaults(keeps_root=True, installs_service=True)
     add_changeable_options(parser, is_new=True)
     parser.keep_abbreviations("--lasts", "--level", "--start")
     parser.add_argument("--policy", metavar="FILE", help="apply this policy, as it is now, to every visit")

@@ -89,6 +89,7 @@ def _define_install(parser: CommandParser) -> None:
         "Requires root, except with `--print`.",
         examples=["lucid-node service install", "lucid-node service install --print"],
     )
+    parser.set_defaults(installs_service=True)
     parser.add_argument("--print", action="store_true", help="print the unit and change nothing")
     parser.add_argument(
         "--user", metavar="NAME", help="the user that runs the node (default: the owner of the data directory)"

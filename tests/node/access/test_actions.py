@@ -2,8 +2,10 @@
 
 import json
 import os
+import pwd
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +16,8 @@ from node.access.login_desktop import find_login
 from node.admin_log.files import LogFiles
 from node.appliance import access_units, service
 from node.appliance.installed_versions import Versions
-from node.cli import main
+from node.cli import main, parser
+from node.commands.invocation import Invocation
 from node.control.client import short_socket_path
 from node.sharing.guest.machines import MachinesFile, find_machine
 from node.sharing.links.link import DeviceLink, read_link
@@ -100,6 +103,30 @@ def test_turning_on_without_systemd_changes_nothing(tmp_path, monkeypatch, capsy
     assert main(["--home", str(tmp_path / "new"), "access", "on", "laptop"]) == 3
     assert "--no-service" in capsys.readouterr().err
     assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize("command", ["access on", "access add laptop", "service install"])
+def test_service_installed_with_sudo_gets_the_users_data_directory(command, tmp_path, monkeypatch):
+    def chosen(words):
+        return Invocation(program, words.split()).find_home().path
+
+    program, of_root, of_ann = parser(), tmp_path / "root/.lucid", tmp_path / "ann/.lucid"
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(pwd, "getpwnam", lambda name: SimpleNamespace(pw_dir=tmp_path / name))
+    monkeypatch.setenv("HOME", str(of_root.parent))
+    monkeypatch.setenv("SUDO_USER", "ann")
+    monkeypatch.setenv("LUCID_HOME", "/from-variable")
+    of_ann.mkdir(parents=True)
+    assert chosen(command) == Path("/from-variable")
+    monkeypatch.delenv("LUCID_HOME")
+    assert chosen(command) == of_ann
+    assert chosen(f"{command} --home /from-option") == Path("/from-option")
+    assert chosen("init") == of_root
+    monkeypatch.setenv("SUDO_USER", "bob")
+    assert chosen(command) == of_root
+    monkeypatch.setenv("SUDO_USER", "ann")
+    of_root.mkdir(parents=True)
+    assert chosen(command) == of_root
 
 
 def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path, capsys):
