@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -42,15 +41,16 @@ from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.excerpts import PHRASE, Sample, altered, disclosures, resealed, sample
 from tests.pipeline.packagings import playable, zipped
 from tests.pipeline.sessions import archived, retold
+from tests.pipeline.speaker import sound_server
 from tests.system.scenes import LOWER, SCROLLED
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.vectors.stored import FOLDER, vector
 
 HEADLINE = "Excerpt: 0:10 to 0:20, 0:40 to 0:50 of 1:00, unchanged"
 VERIFY = """const phrase = new TextEncoder().encode(given.phrase)
-const blobOf = text => new Blob([Uint8Array.from(atob(text), letter => letter.charCodeAt(0))])
-const verify = text => lucid.verifyExcerpt(blobOf(text), phrase).catch(error => ({wrong: error.message}))
-return Promise.all(given.files.map(verify))"""
+const text = atob(given.file), bytes = new Uint8Array(text.length)
+for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at)
+return lucid.verifyExcerpt(new Blob([bytes]), phrase).catch(error => ({wrong: error.message}))"""
 ROOT_HASHES = """const { rootHash } = await import(process.argv[1])
 const { readFileSync } = await import("node:fs")
 const cases = JSON.parse(readFileSync(0), (_, value) => value.trim ? Buffer.from(value, "hex") : value)
@@ -78,9 +78,9 @@ def verdict_of_python(file: bytes) -> dict[str, Any]:
     return {"signer": signer, "length_ms": excerpt.length_ms, "streams": streams, "not_proven": [*excerpt.not_proven]}
 
 
-def alterations(count: int) -> Iterator[tuple[str, bytes, dict[str, Any]]]:
+def alterations(seeds: range) -> Iterator[tuple[str, bytes, dict[str, Any]]]:
     """Yield the kind of each alteration, the file and Python's verdict, which must accept nothing false."""
-    for seed in range(count):
+    for seed in seeds:
         original = sample(seed % 3, is_padded=seed % 5 > 0)
         kind, file = altered(original, random.Random(seed))
         verdict = verdict_of_python(file)
@@ -105,31 +105,25 @@ def check_is_true(original: Sample, file: bytes) -> None:
         assert all(b"%s %05d" % (word, at) in content for span in excerpt.spans(stream) for at in range(*span, step))
 
 
-async def check_agreement(count: int, *pages: Browser) -> None:
+async def check_agreement(seeds: range, *pages: Browser) -> None:
     for page in pages:
         await page.show(PAGE)
-    cases, outcomes = alterations(count), Counter[str]()
-
-    async def compare(page: Browser, batch: list[tuple[str, bytes, dict[str, Any]]]) -> None:
-        given = {"phrase": PHRASE.decode(), "files": [b64encode(file).decode() for _, file, _ in batch]}
-        assert await page.run(f"const given = {json.dumps(given)}; {VERIFY}") == [verdict for *_, verdict in batch]
-
-    batch = list(islice(cases, 20))
-    while batch:
-        outcomes.update("refused" if "wrong" in verdict else kind for kind, _, verdict in batch)
-        async with trio.open_nursery() as nursery:
-            for page in pages:
-                nursery.start_soon(compare, page, batch)
-            batch = await trio.to_thread.run_sync(list, islice(cases, 20))
-        print(dict(outcomes), flush=True)
+    outcomes = Counter[str]()
+    for kind, file, verdict in alterations(seeds):
+        outcomes["refused" if "wrong" in verdict else kind] += 1
+        given = json.dumps({"phrase": PHRASE.decode(), "file": b64encode(file).decode()})
+        for page in pages:
+            assert await page.run(f"const given = {given}; {VERIFY}") == verdict
+    print(dict(outcomes))
     assert outcomes["refused"] > outcomes["recut"] > 0
 
 
 @pytest.mark.long
-@pytest.mark.timeout(3600)
-async def test_python_and_both_browsers_agree_on_2000_altered_excerpts() -> None:
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("first_seed", range(0, 2000, 400))
+async def test_python_and_both_browsers_agree_on_2000_altered_excerpts(first_seed: int) -> None:
     async with browser("chromium") as chromium, browser("firefox") as firefox:
-        await check_agreement(2000, chromium, firefox)
+        await check_agreement(range(first_seed, first_seed + 400), chromium, firefox)
 
 
 @pytest.mark.component
@@ -298,9 +292,17 @@ async def check_independent_times(page: Browser, directory: Path) -> None:
     await page.says("That recipient can check it with lucid-node verify FILE --excerpt")
 
 
+@pytest.fixture
+async def speakers(tmp_path, monkeypatch):
+    """Without a sound device, Firefox fails an audio element."""
+    async with sound_server(tmp_path) as address:
+        monkeypatch.setenv("PULSE_SERVER", f"unix:{address}")
+        yield
+
+
 @pytest.mark.system
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
-async def test_page_proves_and_plays_an_excerpt(kind: str, tmp_path: Path) -> None:
+async def test_page_proves_and_plays_an_excerpt(kind: str, tmp_path: Path, speakers) -> None:
     (tmp_path / "excerpt.html").write_bytes(page_with([two_spans().file]))
     async with browser(kind, tmp_path) as page:
         await page.show(tmp_path / "excerpt.html")
@@ -309,7 +311,7 @@ async def test_page_proves_and_plays_an_excerpt(kind: str, tmp_path: Path) -> No
         await check_playing(page)
         await check_whole_and_changed(page, tmp_path)
         await check_independent_times(page, tmp_path)
-        await check_agreement(40, page)
+        await check_agreement(range(40), page)
 
 
 @pytest.mark.system
