@@ -54,6 +54,7 @@ from pipeline.session import cause
 
 FOLDER: Final = ROOT / ".run" / "drill"
 HOME: Final = f"/home/{USER}/.lucid"
+RELEASES: Final = "/run/releases"
 DISK: Final = "/run/disk"
 BACKUP: Final = f"{DISK}/backup"
 """A second disk of the container, which survives the disk failure."""
@@ -191,6 +192,11 @@ class UpkeepDrill:
         self.run_command("backup", "--to", BACKUP, "--chunks", "--chain", "--passphrase-file", PHRASE)
         self.done("backed_up_s", f"A recording of {size(SAMPLE_BYTES)} is sealed and backed up to another disk.")
         return str(made["session"])
+
+    def mount_releases(self, directory: Path) -> str:
+        """Return a path at which the service can read a directory. It cannot see a checkout below /tmp."""
+        self._machine.run("mount", "--mkdir", "--bind", directory, RELEASES)
+        return RELEASES
 
     def follow(self, source: str, root: Path) -> None:
         """Turn on updates from a source, which installs its newest release."""
@@ -360,7 +366,7 @@ def _play(
     own, *packages = wheels
     session = drill.install(package)
     publisher.publish(build.version_of(ROOT), own, packages)
-    drill.follow(str(publisher.folder.path), publisher.root)
+    drill.follow(drill.mount_releases(publisher.folder.path), publisher.root)
     drill.follow(releases, publisher.root)
     drill.done(
         "follows_s", "Automatic updates are on: the first release came from a directory, and later ones come over Tor."
