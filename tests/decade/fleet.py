@@ -101,7 +101,7 @@ async def _daemon(open_home: OpenHome, terms: NetworkTerms, log: EventLog, ago_m
         patch(
             "node.daemon.context.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)
         ),
-        patch("node.daemon.context.ReplicaFiles", lambda folder: SeededReplicas(folder, open_home.store)),
+        patch("node.daemon.context.budgeted_replicas", lambda home: SeededReplicas(home.replicas, open_home.store)),
     ):
         return await build(open_home, terms, swarm, book, None, log)
 
