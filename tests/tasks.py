@@ -32,17 +32,23 @@ LINT_CHECKS: Final = (
     "pytest -q -rs tests/test_shape.py",
 )
 BENCH_NEEDS: Final = {
-    **dict.fromkeys(("netsim", "disk", "engines", "lookup", "economy", "consensus", "evm", "chain"), ("dev",)),
-    **dict.fromkeys(("payroll", "tier", "decade", "idle", "transfer", "agree", "largebackup", "startup"), ("dev",)),
-    **dict.fromkeys(("net", "gossip", "dht"), ("dev", "js=tests/interop")),
-    "tests": ("extended",),
-    "tron": ("dev", "js=tests/rpc"),
+    **dict.fromkeys(("startup", "consensus", "evm", "proofs", "payroll", "netsim", "office"), ("dev",)),
+    **dict.fromkeys(("tier", "largestore", "largebackup"), ("dev",)),
+    **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
+    **dict.fromkeys(("gossip", "dht"), ("dev", "run", "js=tests/interop")),
+    "member": ("dev", "run", "apt=strace"),
+    "tron": ("dev", "run", "js=tests/rpc"),
     "backup": ("dev", "apt=util-linux", "apt=restic"),
     "store": ("dev", "apt=util-linux", "mongodb"),
-    **dict.fromkeys(("session", "link"), ("desktop", "comparisons")),
+    "seal": ("desktop", "apt=zstd", "apt=age", "apt=restic", "apt=borgbackup"),
+    **dict.fromkeys(("verify", "record", "search"), ("desktop",)),
     "page": ("desktop", "js=tests/bench/others"),
+    **dict.fromkeys(("session", "link"), ("desktop", "comparisons")),
+    "tests": ("extended",),
 }
-"""The parts that `./lucid setup` installs for a benchmark. All other benchmarks need `desktop`."""
+"""Every benchmark, with the parts that `./lucid setup` installs for it."""
+DEFAULT_BENCHMARKS: Final = ("seal", "verify", "record")
+NET_BENCHMARKS: Final = ("gossip", "dht", "agree")
 IMAGE_NEEDS: Final = ("apt=mmdebstrap", "apt=mtools")
 
 Task = Callable[[list[str]], None]
@@ -119,9 +125,18 @@ def lint(_arguments: list[str]) -> None:
     report("all checks passed")
 
 
+def select_benchmarks(arguments: Sequence[str], *, is_smallest: bool) -> list[str]:
+    """Return the benchmarks that the arguments name, or else the default ones."""
+    expanded = [name for argument in arguments for name in (NET_BENCHMARKS if argument == "net" else [argument])]
+    if named := [name for name in expanded if name in BENCH_NEEDS]:
+        return named
+    return [name for name in BENCH_NEEDS if name != "tests"] if is_smallest else list(DEFAULT_BENCHMARKS)
+
+
 def bench(arguments: list[str]) -> None:
-    """Install the dependencies of the first benchmark named, and run the benchmarks."""
-    setup(*BENCH_NEEDS.get(arguments[0] if arguments else "", ("desktop",)))
+    """Install the dependencies of the chosen benchmarks, and run them."""
+    names = select_benchmarks(arguments, is_smallest="--smallest" in arguments)
+    setup(*dict.fromkeys(part for name in names for part in BENCH_NEEDS[name]))
     run_module("tests.bench", *arguments)
 
 

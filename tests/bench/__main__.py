@@ -1,94 +1,36 @@
-"""`./lucid bench [NAME…] [--rounds N]`: measure Lucid on this machine, side by side with comparable programs."""
+"""`./lucid bench [NAME…] [--rounds N]`: measure Lucid on this machine, side by side with comparable programs.
+
+A benchmark is a module with a function `main(folder, rounds, *, …)`, which gets the options that it has parameters for.
+Unless it is small already, its `SMALLEST` holds the arguments for `--smallest`. tests/tasks.py lists the benchmarks
+with their dependencies.
+"""
 
 import argparse
+import inspect
+import multiprocessing
 import os
 import sys
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Sequence
+from importlib import import_module
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import ModuleType
 from typing import Final
 
 from node.value_parsers import screen
-from tests.bench import (
-    backup,
-    chain,
-    club,
-    consensus,
-    decade,
-    evm,
-    idle_member,
-    join,
-    largebackup,
-    largestore,
-    link,
-    netagree,
-    netdht,
-    netgossip,
-    netsim,
-    netsimdisk,
-    office,
-    page,
-    payday,
-    payroll,
-    proofs,
-    record,
-    seal,
-    search,
-    session,
-    startup,
-    store,
-    striping,
-    suite,
-    tier,
-    tor,
-    tron,
-    verify,
-)
 from tests.bench.measure import machine
+from tests.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_benchmarks
 
-PIPELINE = {"seal": seal.main, "verify": verify.main, "record": record.main}
-NET = {
-    "gossip": netgossip.main,
-    "dht": netdht.main,
-    "agree": netagree.main,
+MODULES: Final = {
+    "agree": "netagree",
+    "dht": "netdht",
+    "disk": "netsimdisk",
+    "gossip": "netgossip",
+    "member": "idle_member",
+    "tests": "suite",
 }
-OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
-    "backup": backup.main,
-    "largebackup": largebackup.main,
-    "consensus": consensus.main,
-    "decade": decade.main,
-    "chain": chain.main,
-    "club": club.main,
-    "evm": evm.main,
-    "netsim": netsim.main,
-    "disk": netsimdisk.main,
-    "largestore": largestore.main,
-    "join": join.main,
-    "link": link.main,
-    "member": idle_member.main,
-    "office": office.main,
-    "page": page.main,
-    "payday": payday.main,
-    "payroll": payroll.main,
-    "proofs": proofs.main,
-    "search": search.main,
-    "session": session.main,
-    "startup": startup.main,
-    "store": store.main,
-    "striping": striping.main,
-    "tests": suite.main,
-    "tier": tier.main,
-    "tor": tor.main,
-    "tron": tron.main,
-    **NET,
-}
-"""Benchmarks that run only when named, because they are expensive.
-
-`play` needs browsers and several GB. Simulating 1,000 nodes takes minutes, and 10,000 an hour. `economy` simulates a
-month of 1,000 nodes, and `disk` runs five daemons for 15 minutes. `striping` and `tor` start private Tor networks.
-`net` runs all of NET, with 20 to 50 processes each. `tests` runs the whole test suite, and `club` twelve
-daemons for an hour, `member` six.
-"""
+"""The modules that are not named after their benchmark."""
+SMALLEST_TIMEOUT_S: Final = 1800
 
 
 def _count(text: str) -> int:
@@ -97,14 +39,22 @@ def _count(text: str) -> int:
     return int(text)
 
 
-def main() -> int:
-    """Run the requested benchmarks, by default those of the pipeline."""
-    parser = argparse.ArgumentParser(prog="./lucid bench", description="Run benchmarks on this machine.")
+def _parser() -> argparse.ArgumentParser:
+    # No abbreviations, because tests/tasks.py must recognise --smallest.
+    parser = argparse.ArgumentParser(
+        prog="./lucid bench", description="Run benchmarks on this machine.", allow_abbrev=False
+    )
     parser.add_argument(
-        "what",
+        "names",
         nargs="*",
-        choices=[*PIPELINE, *OVERLAY, "net", []],
-        help=f"benchmarks to run (default: {', '.join(PIPELINE)})",
+        metavar="NAME",
+        help=f"benchmarks to run: {', '.join(sorted(BENCH_NEEDS))}, or net for {', '.join(NET_BENCHMARKS)} "
+        f"(default: {', '.join(DEFAULT_BENCHMARKS)})",
+    )
+    parser.add_argument(
+        "--smallest",
+        action="store_true",
+        help="only check that the benchmarks work, in one round at their smallest size; without NAME, all but tests",
     )
     parser.add_argument(
         "--rounds",
@@ -112,35 +62,30 @@ def main() -> int:
         help="measured rounds (default: 5 after a warm-up round for seal, verify and record; otherwise 3)",
     )
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
-    parser.add_argument(
-        "--minutes", type=_count, default=60, metavar="N", help="club, member: measured time (default: 60)"
-    )
-    parser.add_argument(
-        "--blocks", type=_count, default=20_000, metavar="N", help="join: minting blocks (default: 20000)"
-    )
+    parser.add_argument("--minutes", type=_count, metavar="N", help="club, member: measured time (default: 60)")
+    parser.add_argument("--blocks", type=_count, metavar="N", help="join: minting blocks (default: 20000)")
     parser.add_argument(
         "--only",
         nargs="+",
-        default=(),
         metavar="PRODUCT",
         help="session: measure only these of lucid, 0.4.0, xrdp, xpra, tigervnc, freerdp, novnc; "
-        "link: only share, access, cost (12 minutes) or distant (100 minutes)",
+        "link: only share, access, cost (6 minutes) or distant (100 minutes)",
     )
     parser.add_argument(
         "--rtt",
+        dest="rtts",
         nargs="+",
         type=int,
-        default=(),
         metavar="MS",
         help="session, link: round-trip times (default: 0 300 700 for session, 0 300 for link)",
     )
     parser.add_argument(
         "--size",
+        dest="sizes",
         nargs="+",
         type=screen,
-        default=(),
         metavar="WIDTHxHEIGHT",
-        help="session: screen sizes (default: 1280x720)",
+        help="session, record: screen sizes (default: 1280x720, and also 1920x1080 for record)",
     )
     parser.add_argument(
         "--mbit", type=_count, metavar="N", help="session, link: the link's rate in Mbit/s (default: 4)"
@@ -148,7 +93,6 @@ def main() -> int:
     parser.add_argument(
         "--bursts",
         type=_count,
-        default=1,
         metavar="N",
         help="session: type 20 keys N times, with pauses; 5 includes a periodic keyframe (default: 1)",
     )
@@ -156,7 +100,6 @@ def main() -> int:
         "--layouts",
         nargs="+",
         type=_count,
-        default=(),
         metavar="SEED",
         help="link: the distant network's maps (default: 1 2 3)",
     )
@@ -168,64 +111,85 @@ def main() -> int:
         "in a directory that is kept for the next time",
     )
     parser.add_argument(
-        "--short", action="store_true", help="link: on the distant network, compare only with 0.4.0, without stalls"
+        "--short",
+        dest="is_short",
+        action="store_true",
+        help="link: on the distant network, compare only with 0.4.0, without stalls",
     )
     parser.add_argument(
         "--jitter",
+        dest="jitters",
         action="store_true",
         help="session: add up to 100 ms in each direction, and stall the link for one second in five",
     )
     parser.add_argument(
-        "--tor", action="store_true", help="session: connect through onion services on a private Tor network"
+        "--tor",
+        dest="over_tor",
+        action="store_true",
+        help="session: connect through onion services on a private Tor network",
     )
-    parser.add_argument("--json", action="store_true", help="session, link: print only the results, as JSON")
+    parser.add_argument(
+        "--json", dest="as_json", action="store_true", help="session, link: print only the results, as JSON"
+    )
     parser.add_argument(
         "--folder",
         type=Path,
         default=Path(__file__).parents[2] / ".run" / "bench",
         help="directory for the input files, which take 2 GB",
     )
-    options = parser.parse_args()
+    return parser
+
+
+def load_benchmark(name: str) -> ModuleType:
+    """Import a benchmark's module."""
+    return import_module(f"tests.bench.{MODULES.get(name, name)}")
+
+
+def _run(name: str, options: argparse.Namespace) -> None:
+    module = load_benchmark(name)
+    parameters = inspect.getfullargspec(module.main).kwonlyargs
+    given = {key: value for key, value in vars(options).items() if key in parameters and value is not None}
+    folder = options.folder.absolute()
+    if options.smallest:
+        with TemporaryDirectory(dir=folder) as empty:  # a full run must not reuse the small input files
+            module.main(Path(empty), options.rounds or 1, **getattr(module, "SMALLEST", {}) | given)
+    else:
+        module.main(folder, options.rounds or (5 if name in DEFAULT_BENCHMARKS else 3), **given)
+
+
+def _run_isolated(name: str, options: argparse.Namespace) -> bool:
+    """Run a benchmark in its own process, so that it cannot affect the next one. Return whether it succeeded."""
+    process = multiprocessing.get_context("fork").Process(target=_run, args=(name, options), name=name)
+    process.start()
+    process.join(SMALLEST_TIMEOUT_S if options.smallest else None)
+    if process.is_alive():
+        print(f"{name} did not finish in {SMALLEST_TIMEOUT_S} s", file=sys.stderr)
+        process.kill()
+        process.join()
+    return process.exitcode == 0
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the requested benchmarks, even after one has failed, and return the exit code."""
+    parser = _parser()
+    options = parser.parse_args(arguments)
+    if unknown := [name for name in options.names if name not in {*BENCH_NEEDS, "net"}]:
+        parser.error(f"there is no benchmark {unknown[0]}: see ./lucid bench --help")
+    names = select_benchmarks(options.names, is_smallest=options.smallest)
     options.folder.mkdir(parents=True, exist_ok=True)
-    if not options.json:
-        print(machine())
-    for name in [one for what in options.what or PIPELINE for one in (NET if what == "net" else [what])]:
-        if not options.json:
-            print(f"{name}:", flush=True)
-        if name in PIPELINE:
-            PIPELINE[name](options.folder.absolute(), options.rounds or 5)
-        else:
-            options_of = {
-                "session": {
-                    "only": options.only,
-                    "rtts": options.rtt,
-                    "sizes": options.size,
-                    "mbit": options.mbit,
-                    "bursts": options.bursts,
-                    "jitters": options.jitter,
-                    "over_tor": options.tor,
-                    "as_json": options.json,
-                },
-                "link": {
-                    "only": options.only,
-                    "rtts": options.rtt,
-                    "mbit": options.mbit,
-                    "layouts": options.layouts,
-                    "sessions": options.sessions,
-                    "is_short": options.short,
-                    "as_json": options.json,
-                },
-                "club": {"minutes": options.minutes},
-                "join": {"blocks": options.blocks},
-                "largebackup": {"only": options.sessions},
-                "member": {"minutes": options.minutes},
-                "office": {"hour": options.hour},
-            }
-            bench = partial(OVERLAY[name], **options_of.get(name, {}))
-            bench(options.folder.absolute(), options.rounds or 3)
-    return 0
+    headings = sys.stderr if options.as_json else sys.stdout
+    print(machine(), file=headings)
+    failed = []
+    for name in names:
+        warning = " (smallest size, so the figures mean nothing)" if options.smallest else ""
+        print(f"{name}{warning}:", file=headings, flush=True)
+        if not _run_isolated(name, options):
+            failed.append(name)
+    if failed:
+        print(f"failed benchmarks: {', '.join(failed)}", file=sys.stderr)
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":
     os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"  # alerts would appear on the developer's desktop
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

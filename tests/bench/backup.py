@@ -18,10 +18,11 @@ from tests.node.backup.servers import KEYS, rclone
 PACKAGES = "restic"
 SERVER = {"TYPE": "s3", "PROVIDER": "Rclone", "ENV_AUTH": "true"}
 SIZE = 2_000_000_000
+SMALLEST = {"input_bytes": 10_000_000}
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the measurements."""
+def main(folder: Path, rounds: int, *, input_bytes: int = SIZE) -> None:
+    """Run the benchmark and print its results."""
     if shutil.which("restic") is None:
         raise SystemExit(f"restic is not installed: apt-get install {PACKAGES}")
     out, home, tool = folder / "backup", folder / "backup-home", str(Path(sys.executable).with_name("rclone"))
@@ -34,7 +35,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     if not keys.exists():
         shutil.rmtree(home, ignore_errors=True)
         with (folder / "random").open("wb") as file:  # sealed chunks look random whatever was recorded
-            for _ in range(SIZE // 10_000_000):
+            for _ in range(input_bytes // 10_000_000):
                 file.write(os.urandom(10_000_000))
         phrase.write_text("for the bench alone\n")
         run(f"{lucid} init --insecure-plaintext-keys", cwd=folder, environment=environment)
@@ -113,4 +114,3 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
         "restore ÷ ours",
     ]
     table([heads, *rows])
-    return {name: [one[0].wall for one in samples] for name, samples in costs.items()}

@@ -45,30 +45,33 @@ from tests.bench.measure import table
 from tests.node.chain.test_evm import attributes
 from tests.system.homes import connected
 
-ANCHORS: Final = 100
 BLOCKS_A_YEAR: Final = 262_800
-YEAR_BLOCKS: Final = 150
 SPEC: Final = ChainSpec(1_280, 1_800_000_000, (), 120)
 SECRETS: Final = [bytes([number]) * 32 for number in range(1, 9)]
+SMALLEST: Final = {"nodes": 2, "anchors": 2, "openings": 5, "year_blocks": 2}
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the measurements."""
-    late = [one for number in range(rounds) for one in trio.run(_lateness, folder / f"late{number}")]
-    waited, memory = trio.run(_devnet)
+def main(
+    folder: Path, rounds: int, *, nodes: int = 5, anchors: int = 100, openings: int = 250, year_blocks: int = 150
+) -> None:
+    """Run the benchmark and print its results."""
+    with tempfile.TemporaryDirectory(dir=folder) as directory:
+        late = [
+            ms for number in range(rounds) for ms in trio.run(_lateness, Path(directory, f"late{number}"), openings)
+        ]
+        years = {count: _year(Path(directory, f"year{count}"), count, year_blocks) for count in (0, 5, 50)}
+    waited, memory = trio.run(_devnet, nodes, anchors)
     rows: list[tuple[str, ...]] = [("", "p50", "p99", "most", "wanted")]
     rows.append(("anchor sent, ms", *_format_percentiles(waited), "p50 < 300, p99 < 1000"))
     rows.append(("loop lateness, ms", *_format_percentiles(late), "p99 < 20"))
     table(rows)
     table([("one node, MB", "PSS"), *((name, f"{size:.0f}") for name, size in memory.items())])
-    years = {count: _year(folder / f"year{count}", count) for count in (0, 5, 50)}
     table(
         [
             ("a year of blocks", "CPU, hours", "executed rows, GB", "after pruning, GB", "blocks, GB"),
             *((f"{count} openings", *(f"{one:.2f}" for one in figures)) for count, figures in years.items()),
         ]
     )
-    return {"anchor_ms": waited, "late_ms": late, "memory_mb": memory, "year": years}
 
 
 def _format_percentiles(values: list[float]) -> tuple[str, str, str]:
@@ -81,9 +84,9 @@ def _format_percentiles(values: list[float]) -> tuple[str, str, str]:
 # ------------------------------------------------------------------ the devnet
 
 
-async def _devnet() -> tuple[list[float], dict[str, float]]:
+async def _devnet(nodes: int, anchors: int) -> tuple[list[float], dict[str, float]]:
     with tempfile.TemporaryDirectory(prefix="bc-") as name:
-        async with devnet(Path(name), 5, Carrier.TOR) as net:
+        async with devnet(Path(name), nodes, Carrier.TOR) as net:
             await connected(net)
             home = net.nodes[1].home
             while not int((await _query_anchors(home.path))["wei"] or 0):
@@ -91,7 +94,7 @@ async def _devnet() -> tuple[list[float], dict[str, float]]:
             secrets, terms = open_vault(home.vault.read_bytes(), None), joined_network(home)
             assert terms is not None
             waited = []
-            for number in range(ANCHORS):
+            for number in range(anchors):
                 ephemeral = KeyPair.from_seed(number.to_bytes(32, "big"))
                 session = session_id(secrets.address, number.to_bytes(16, "big"), ephemeral.public)
                 now = Millis(time.time_ns() // 1_000_000)
@@ -147,7 +150,8 @@ def _openings(first: int, count: int, nonces: dict[bytes, int]) -> list[bytes]:
     return made
 
 
-async def _lateness(folder: Path) -> list[float]:
+async def _lateness(folder: Path, openings: int) -> list[float]:
+    folder.mkdir()
     late: list[float] = []
     executor, builder = Executor(folder / "one", SPEC), Executor(folder / "two", SPEC)
 
@@ -173,7 +177,7 @@ async def _lateness(folder: Path) -> list[float]:
                 None,
                 (),
             )
-            made = [] if slot == 1 else _openings(250 * slot, 250, nonces)
+            made = [] if slot == 1 else _openings(openings * slot, openings, nonces)
             name, payload = await builder.build(terms, made)
             await builder.validate(terms, name, payload)
             payloads.append((terms, name, payload))
@@ -188,7 +192,7 @@ async def _lateness(folder: Path) -> list[float]:
 # ------------------------------------------------------------------ a year
 
 
-def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
+def _year(folder: Path, count: int, year_blocks: int) -> tuple[float, float, float, float]:
     """Extrapolate one year of blocks with `count` openings each.
 
     Return the CPU hours, and the GB of rows before pruning, of rows after pruning, and of payloads.
@@ -199,7 +203,7 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
         parent, payload = evm.build(evm.genesis, first, [])
         evm.execute(evm.genesis, first, payload)
         before, took, blocks = rows.size(), 0.0, 0
-        for number in range(YEAR_BLOCKS):
+        for number in range(year_blocks):
             made = _openings(1_000_000 + count * number, count, nonces)
             block_attributes = attributes(2)._replace(timestamp=first.timestamp + 120 * (number + 1))
             name, payload = evm.build(parent, block_attributes, made)
@@ -212,9 +216,9 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
         grown = rows.size() - before
         pruning.LEAST_BYTES = 0
         pruned = pruning.ChainPruner(evm, rows)
-        pruned.request(0, YEAR_BLOCKS + 1)
+        pruned.request(0, year_blocks + 1)
         while pruned.pause_s is not None:
             pruned.work()
         stays = rows.size() - before
-    scale = BLOCKS_A_YEAR / YEAR_BLOCKS
+    scale = BLOCKS_A_YEAR / year_blocks
     return took * scale / 3_600, grown * scale / 1e9, stays * scale / 1e9, blocks * scale / 1e9

@@ -100,17 +100,17 @@ async def _visit(owner: Sequence[str], control: TorControl, browsers: Sequence[T
     return CostRow(len(browsers), *counts, allowance, *map(list, zip(*outcomes, strict=True)))
 
 
-async def measure_cost(folder: Path, layout: int) -> list[CostRow]:
+async def measure_cost(folder: Path, layout: int, visits: Sequence[tuple[int, int]]) -> list[CostRow]:
     """Count the circuits of each visit."""
     rows, browsers = list[CostRow](), list[TorBrowser]()
     async with distant_network(folder / "cost", layout, plan.RELAYS) as network, AsyncExitStack() as stack:
-        for number in range(max(guests for guests, _ in VISITS)):
+        for number in range(max(guests for guests, _ in visits)):
             tor = await network.net.client(number)
             browsers.append(await stack.enter_async_context(tor_browser(folder / f"browser{number}", tor.socks)))
         tor = await network.net.client(len(browsers))
         owner = await make_home(THIS, folder / "owner", tor, network.torrc)
         async with open_control(tor.control) as control:
-            for guests, seconds in VISITS:
+            for guests, seconds in visits:
                 rows.append(await _visit(owner, control, browsers[:guests], seconds))
                 print(f"  {rows[-1]}", file=sys.stderr, flush=True)
     return rows

@@ -30,9 +30,11 @@ from tests.bench.measure import table
 
 MEMBERS: Final = 3
 FAST: Final = Timing(slot_s=3, hour_slots=30, era_hours=3, month_hours=12, rank_ms=250, vote_ms=1_900, window_days=30)
+CLUBS: Final = {"mainnet": TIMINGS[Mode.MAINNET], "minting": FAST}
 WARM_UP_S: Final = 330
 """Long enough for FAST's first era, and between two mainnet blocks."""
 SLOTS_A_YEAR: Final = 262_800
+SMALLEST: Final = {"minutes": 1, "warm_up_s": 40, "clubs": {"minting": TIMINGS[Mode.DEVNET]}}
 
 
 def _counts(folder: Path) -> Counter[str]:
@@ -77,11 +79,11 @@ def _pruned_bytes(home: Home, blocks: int) -> int:
     return sizes[0] - sizes[1]
 
 
-async def _measure(folder: Path, timing: Timing, seconds: int) -> dict[str, float]:
+async def _measure(folder: Path, timing: Timing, warm_up_s: int, seconds: int) -> dict[str, float]:
     """Run one club, and return a member's average bytes per block."""
     folder.mkdir()
     create_nodes(folder, MEMBERS, Carrier.LOOPBACK, timing, founders=MEMBERS)
-    start = trio.current_time() + WARM_UP_S
+    start = trio.current_time() + warm_up_s
     async with AsyncExitStack() as stack:
         for number in range(MEMBERS):
             home = Home(folder / str(number))
@@ -105,7 +107,8 @@ async def _measure(folder: Path, timing: Timing, seconds: int) -> dict[str, floa
         before = _counts(folder)
         await trio.sleep_until(start + seconds)
         grown = _counts(folder) - before
-    blocks = grown.pop("blocks")
+    if not (blocks := grown.pop("blocks", 0)):
+        raise RuntimeError(f"the {folder.name} club produced no block in {seconds} s: raise --minutes")
     print(f"{folder.name}: {blocks / MEMBERS:.0f} blocks in {seconds // timing.slot_s} slots", flush=True)
     pruned = sum(_pruned_bytes(Home(folder / str(number)), blocks // MEMBERS) for number in range(MEMBERS))
     grown["chain: pages after pruning"] = pruned
@@ -113,22 +116,23 @@ async def _measure(folder: Path, timing: Timing, seconds: int) -> dict[str, floa
     return {name: size / blocks for name, size in grown.items()}
 
 
-def main(folder: Path, _: int, *, minutes: int = 60) -> None:
+def main(
+    folder: Path, _: int, *, minutes: int = 60, warm_up_s: int = WARM_UP_S, clubs: dict[str, Timing] = CLUBS
+) -> None:
     """Run the benchmark and print its table."""
     del folder  # the path of a control socket must be short
     results: dict[str, dict[str, float]] = {}
 
     async def measure_all(root: Path) -> None:
         async def measure(name: str, timing: Timing) -> None:
-            results[name] = await _measure(root / name, timing, 60 * minutes)
+            results[name] = await _measure(root / name, timing, warm_up_s, 60 * minutes)
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(measure, "mainnet", TIMINGS[Mode.MAINNET])
-            nursery.start_soon(measure, "minting", FAST)
+            for name, timing in clubs.items():
+                nursery.start_soon(measure, name, timing)
 
     with tempfile.TemporaryDirectory(prefix="bc-") as name:
         trio.run(measure_all, Path(name))
-    clubs = sorted(results)
     names = sorted({name for result in results.values() for name, size in result.items() if size >= 1})
     rows = [(name, *(f"{results[club].get(name, 0) * SLOTS_A_YEAR / 1e6:,.0f}" for club in clubs)) for name in names]
     table([("MB per member in 262,800 blocks", *clubs), *rows])

@@ -40,14 +40,14 @@ from consensus.signing import verify_as_is
 from netsim.consensus.network import SharedConsensusSetup
 from tests.bench.measure import spread, table
 
-ENTITIES: Final = 10_000
 EPOCHS: Final = 168
+SMALLEST: Final = {"nodes": 128}
 
 
-def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the times in ms."""
+def main(_folder: Path, rounds: int, *, nodes: int = 10_000) -> None:
+    """Run the benchmark and print its results."""
     rng = random.Random(1)
-    entities = [rng.randbytes(32) for _ in range(ENTITIES)]
+    entities = [rng.randbytes(32) for _ in range(nodes)]
     heavy = {entity: rng.randrange(1, 1 << 50) for entity in entities}
     network, seed = Network(bytes(32)), Digest(bytes(32))
     epochs = [
@@ -61,22 +61,22 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     secret = rng.randbytes(32)
     proof, public = vrf.prove(secret, b"alpha"), vrf.public_key(secret)
     measured = {
-        "a slot's ranks, 10,000 entities": (
+        f"a slot's ranks, {nodes:,} entities": (
             50,
             _times(rounds, lambda: ranks(LeaderRule.SORTITION, network, seed, rng.getrandbits(40), heavy)),
         ),
-        "a 7-day window of 10,000, recomputed": (5_000, _times(rounds, lambda: recompute(epochs))),
+        f"a 7-day window of {nodes:,}, recomputed": (5_000, _times(rounds, lambda: recompute(epochs))),
         "advancing it by one epoch": (None, _times(rounds, lambda: advance(whole, latest, EPOCHS))),
         "their weights": (None, _times(rounds, lambda: weights(whole.sums, live))),
         "a block of 128 votes, 333 reports": (400, _times(rounds, lambda: _validate(rules, parent, data))),
         "VRF verify": (5, _times(max(rounds, 50), lambda: vrf.verify(public, b"alpha", proof))),
         "VRF prove": (None, _times(max(rounds, 50), lambda: vrf.prove(secret, b"alpha"))),
     }
-    spec, state = _settled_state(epochs)
+    spec, state = _settled_state(epochs, nodes)
     snapshot = rows_of(state)
     rows_kept = {name: credits_row(epoch) for name, epoch in snapshot.epochs.items()}
-    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_EPOCHS))
-    measured["a snapshot of 10,000 nodes"] = None, _times(rounds, lambda: rows_of(state))
+    measured[f"usual work of {nodes:,} nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_EPOCHS))
+    measured[f"a snapshot of {nodes:,} nodes"] = None, _times(rounds, lambda: rows_of(state))
     measured["loading that snapshot"] = (
         None,
         _times(min(rounds, 3), lambda: read(spec, snapshot.snapshot, rows_kept.get)),
@@ -88,7 +88,6 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
         f"  sizes in bytes: block {len(data):,}, snapshot {len(snapshot.snapshot):,}, "
         f"credits of one epoch {len(credits_row(latest)):,}"
     )
-    return {name: spent for name, (_, spent) in measured.items()}
 
 
 def _times(rounds: int, what: Callable[[], object]) -> list[float]:
@@ -126,9 +125,9 @@ def _full_block() -> tuple[Rules, State, bytes]:
     return rules, parent, pack(Block(sign_header(header, keys.signing, network), body))
 
 
-def _settled_state(epochs: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
-    """Build a state with 10,000 nodes, a full credit window, and its eight retained checkpoints, one epoch apart."""
-    society = SharedConsensusSetup(1, ENTITIES, 128, MAINNET)
+def _settled_state(epochs: list[EpochCredits], nodes: int) -> tuple[ConsensusConfig, State]:
+    """Build a state with a full credit window and its eight retained checkpoints, one epoch apart."""
+    society = SharedConsensusSetup(1, nodes, 128, MAINNET)
     whole = recompute(epochs)
     names = tuple(Digest(one.epoch.to_bytes(32, "big")) for one in epochs)
     checkpoints: list[Checkpoint] = []

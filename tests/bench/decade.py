@@ -15,6 +15,7 @@ from node.overlay.machine import Channel, Send
 from node.overlay.replica_protocol import replica_frames
 from tests.bench.measure import cpu_of, run, spread, table
 from tests.decade.__main__ import progress
+from tests.decade.history import Size
 from tests.decade.scenario import FULL, Restored, decade
 
 SETTLING_S = 300
@@ -23,19 +24,20 @@ IDLE_S = 3700
 RENEWED = 12_800
 WEEK_S = 7 * 86_400
 COMMANDS = (("status",), ("sessions", "--last", "20"))
+SMALLEST = {"size": Size(sessions=20, chunks_each=2, nodes=5), "settling_s": 0, "idle_s": 10}
 
 
 def resident_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]) / 1000
 
 
-async def _idle(pid: int) -> tuple[float, float]:
+async def _idle(pid: int, idle_s: int) -> tuple[float, float]:
     """Return the idle daemon's CPU use in % of a core, including its health checks, and its peak resident memory."""
     before, most = cpu_of(pid, children=True), 0.0
-    for _ in range(IDLE_S // 10):
+    for _ in range(idle_s // 10):
         await trio.sleep(10)
         most = max(most, resident_mb(pid))
-    return 100 * (cpu_of(pid, children=True) - before) / IDLE_S, most
+    return 100 * (cpu_of(pid, children=True) - before) / idle_s, most
 
 
 async def _renewal_s(restored: Restored) -> float:
@@ -67,13 +69,13 @@ def _commands(restored: Restored, rounds: int, state: str) -> list[tuple[str, ..
     return rows
 
 
-async def _measure(folder: Path, rounds: int) -> None:
-    async with decade(folder, FULL, progress()) as restored:
-        await trio.sleep(SETTLING_S)
-        percent, most = await _idle(restored.pid)
+async def _measure(folder: Path, rounds: int, size: Size, settling_s: int, idle_s: int) -> None:
+    async with decade(folder, size, progress()) as restored:
+        await trio.sleep(settling_s)
+        percent, most = await _idle(restored.pid, idle_s)
         rows = [("", "measured"), ("idle daemon: % of a core", f"{percent:.2f}"), ("idle daemon: MB", f"{most:.0f}")]
         rows += await trio.to_thread.run_sync(_commands, restored, rounds, "running")
-        receipts = 3 * FULL.sessions * (FULL.chunks_each + 1)
+        receipts = 3 * size.sessions * (size.chunks_each + 1)
         weekly = 100 * receipts * await _renewal_s(restored) / WEEK_S
         rows.append(("renewed receipts: % of a core over a week", f"{weekly:.2f}"))
         await restored.stop()
@@ -81,7 +83,7 @@ async def _measure(folder: Path, rounds: int) -> None:
         table(rows)
 
 
-def main(folder: Path, rounds: int) -> None:
+def main(folder: Path, rounds: int, *, size: Size = FULL, settling_s: int = SETTLING_S, idle_s: int = IDLE_S) -> None:
     """Run the benchmark and print its table."""
     with tempfile.TemporaryDirectory(dir=folder) as directory:
-        trio.run(_measure, Path(directory), rounds)
+        trio.run(_measure, Path(directory), rounds, size, settling_s, idle_s)

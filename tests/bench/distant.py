@@ -102,6 +102,7 @@ class _Layout:
     """A running network with its users."""
 
     seed: int
+    length: plan.SessionLength
     network: DistantNetwork
     tors: Tors
     controls: tuple[TorControl, TorControl]
@@ -120,7 +121,7 @@ class _Layout:
                 sessions[name] = await stack.enter_async_context(start())
                 self.results[name].first_picture.append(sessions[name].first_picture_s)
                 if name == THIS_IN_BROWSER:  # this version's sessions come first
-                    settled = trio.current_time() + plan.SETTLING_S
+                    settled = trio.current_time() + self.length.settling_s
                     await trio.sleep(plan.HEAD_START_S if is_short else 0)
             if is_short:
                 settled = trio.current_time() + plan.SHORT_SETTLING_S
@@ -129,7 +130,7 @@ class _Layout:
             for name, session in sessions.items():
                 typists[name] = _Typist(await stack.enter_async_context(session.watch()))
             await trio.sleep(2)
-            for name, keys in (await self._type(typists, plan.CALM_KEYS, number)).items():
+            for name, keys in (await self._type(typists, self.length.calm_keys, number)).items():
                 self.results[name].calm += [key.took for key in keys]
             if is_short:
                 return
@@ -168,7 +169,7 @@ class _Layout:
 
     async def _type_with_stalls(self, number: int, sessions: dict[str, Session], typists: dict[str, _Typist]) -> None:
         relays, paths = self.network.net.relays, await self._paths(sessions)
-        stalls, began = plan.stalls(self.seed, number, plan.STALLED_KEYS), time.monotonic()
+        stalls, began = plan.stalls(self.seed, number, self.length.stalled_keys), time.monotonic()
 
         async def stall() -> None:
             for one in stalls:
@@ -177,7 +178,7 @@ class _Layout:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stall)
-            typed = await self._type(typists, plan.STALLED_KEYS, number)
+            typed = await self._type(typists, self.length.stalled_keys, number)
         await trio.sleep(max([0, *(began + one.at + one.seconds - time.monotonic() for one in stalls)]))
         for name, keys in typed.items():
             shared = frozenset.intersection(*(path.relays for path in paths[name])) if len(paths[name]) > 1 else ()
@@ -205,7 +206,7 @@ class _Layout:
 
 
 async def measure_distant(
-    folder: Path, layouts: Sequence[int], sessions: int, *, is_short: bool = False
+    folder: Path, layouts: Sequence[int], sessions: int, length: plan.SessionLength, *, is_short: bool = False
 ) -> dict[str, DistantResult]:
     """Run that many sessions of every product on each layout."""
     results = defaultdict(DistantResult)
@@ -227,16 +228,19 @@ async def measure_distant(
                 products["0.4.0, browser"] = await lucid(stack, own / "d", tors, release, in_browser=True)
             else:
                 products["noVNC"] = await novnc(stack, own / "n", tors)
-            layout = _Layout(seed, network, tors, tuple(controls), await tor.serve(service), products, results)
+            layout = _Layout(seed, length, network, tors, tuple(controls), await tor.serve(service), products, results)
             for number in range(sessions):
                 await layout.round(number, is_short=is_short)
-                latest = {name: round(1000 * statistics.median(_latest(name, results[name]))) for name in results}
+                latest = {
+                    name: round(1000 * statistics.median(_latest(name, results[name], length.calm_keys)))
+                    for name in results
+                }
                 print(f"  layout {seed}, session {number + 1}, median ms: {latest}", file=sys.stderr, flush=True)
     return results
 
 
-def _latest(name: str, result: DistantResult) -> list[float]:
-    return result.calm[-(ECHOES if name == ECHO else plan.CALM_KEYS) :]
+def _latest(name: str, result: DistantResult, keys: int) -> list[float]:
+    return result.calm[-(ECHOES if name == ECHO else keys) :]
 
 
 def _spread(seconds: Sequence[float]) -> str:

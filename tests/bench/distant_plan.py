@@ -17,14 +17,10 @@ SESSIONS: Final = 7
 """The sessions of each product on each layout."""
 MBITS: Final = (4, 1)
 """The rates of each guest's link, which alternate between sessions."""
-SETTLING_S: Final = 120.0
 SHORT_SETTLING_S: Final = 60.0
-"""The same for `--short`, counted from the last product's first picture."""
+"""The time before the first key with `--short`, counted from the last product's first picture."""
 HEAD_START_S: Final = 25.0
 """The time for this version's temporary addresses, before 0.4.0 uses up the circuit budget of their common tor."""
-CALM_KEYS: Final = 20
-STALLED_KEYS: Final = 60
-"""The keys that are typed without stalls, and then with them, about one per second."""
 STALL_EVERY_S: Final = 240.0
 STALL_S: Final = (1.0, 7.0)
 """Each relay stalls at random, with this mean interval and this range of lengths. A circuit of six relays is then
@@ -32,6 +28,18 @@ stalled for a tenth of the time.
 """
 FREEZE_S: Final = 5.0
 """The length of the stall that is aimed at the circuit in use."""
+
+
+class SessionLength(NamedTuple):
+    """How long a guest waits and types."""
+
+    settling_s: float
+    calm_keys: int
+    stalled_keys: int
+    """The keys that are typed without stalls, and then with them, about one per second."""
+
+
+LENGTH: Final = SessionLength(settling_s=120, calm_keys=20, stalled_keys=60)
 
 
 class Stall(NamedTuple):

@@ -15,15 +15,15 @@ from tests.bench.measure import spread, table
 from tests.contracts.world import ACCOUNTS, SPEC, encoded
 from tests.node.chain.test_evm import attributes, signed
 
-COUNT: Final = 300
 WANTED: Final = 300
 """The required number of openings per second."""
+SMALLEST: Final = {"count": 10}
 
 
-def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the rates in transactions per second."""
-    openings = [_opening(number) for number in range(COUNT)]
-    heads = [_head(number) for number in range(COUNT)]
+def main(_folder: Path, rounds: int, *, count: int = 300) -> None:
+    """Run the benchmark and print its results."""
+    openings = [_opening(number) for number in range(count)]
+    heads = [_head(number, count) for number in range(count)]
     measured: dict[str, list[float]] = {"open, built": [], "open": [], "head": [], "empty block, ms": []}
     gas = {}
     for _ in range(rounds):
@@ -40,10 +40,10 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
             if len(done.receipts) != len(transactions) or not all(receipt.ok for receipt in done.receipts):
                 raise RuntimeError("not every transaction was executed")
             if name == "open":
-                measured["open, built"].append(COUNT / built)
+                measured["open, built"].append(count / built)
             if name:
-                measured[name].append(COUNT / took)
-                gas[name] = done.gas_used // COUNT
+                measured[name].append(count / took)
+                gas[name] = done.gas_used // count
             else:
                 measured["empty block, ms"].append(1_000 * took)
             parent = made
@@ -53,7 +53,6 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
             (name, spread(values), f"{gas[name]:,}" if name in gas else "", f"{WANTED}" if name == "open" else "")
         )
     table(rows)
-    return dict(measured)
 
 
 def _opening(number: int) -> bytes:
@@ -62,10 +61,10 @@ def _opening(number: int) -> bytes:
     return signed(who, number // len(ACCOUNTS), ADDRESSES["LucidAnchors"], data)
 
 
-def _head(number: int) -> bytes:
+def _head(number: int, count: int) -> bytes:
     """Return a transaction that anchors a head for the session of `_opening(number)`, from the same account."""
     who = ACCOUNTS[number % len(ACCOUNTS)]
-    before = -(-(COUNT - number % len(ACCOUNTS)) // len(ACCOUNTS))
+    before = -(-(count - number % len(ACCOUNTS)) // len(ACCOUNTS))
     session = _session(who.address, number)
     data = encoded("LucidAnchors", "head", session, number, Digest(bytes(32)))
     return signed(who, before + number // len(ACCOUNTS), ADDRESSES["LucidAnchors"], data)

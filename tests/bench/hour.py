@@ -16,7 +16,7 @@ from pipeline.video.samples import read
 from tests.pipeline.films import ffmpeg
 
 WIDTH, HEIGHT, LINE = 1280, 720, 16
-LETTERS, LINES, MINUTES = 80, HEIGHT // LINE, 60
+LETTERS, LINES = 80, HEIGHT // LINE
 DRAW: Final = random.Random(7)
 TEXTS: Final = ["".join(DRAW.choices("abcdefghijklmnopqrstuvwxyz ", k=LETTERS)) for _ in range(60)]
 """The line printed in each second of a minute. The screen is cleared when it is full and when a minute starts."""
@@ -80,10 +80,10 @@ def of_frames(minute: bytes, minutes: int) -> Iterator[bytes]:
         )
 
 
-def as_instructions() -> Iterator[str]:
-    """Yield the hour in guacd's format: images of the changed areas."""
+def as_instructions(minutes: int) -> Iterator[str]:
+    """Yield the recording in guacd's format: images of the changed areas."""
     yield _instruction("size", 0, WIDTH, HEIGHT)
-    for second in range(60 * MINUTES):
+    for second in range(60 * minutes):
         text = TEXTS[second % 60]
         at = second % 60 % LINES * LINE
         if not at:
@@ -93,10 +93,10 @@ def as_instructions() -> Iterator[str]:
         yield _instruction("sync", 1_700_000_000_000 + 1000 * second)
 
 
-def as_cast() -> Iterator[str]:
-    """Yield the hour in asciinema's format: the terminal's output."""
+def as_cast(minutes: int) -> Iterator[str]:
+    """Yield the recording in asciinema's format: the terminal's output."""
     yield json.dumps({"version": 2, "width": WIDTH // 8, "height": LINES}) + "\n"
-    for second in range(60 * MINUTES):
+    for second in range(60 * minutes):
         clear = "" if second % 60 % LINES else "\x1b[2J\x1b[H"
         yield json.dumps([second, "o", f"{clear}{TEXTS[second % 60]}\r\n"]) + "\n"
 

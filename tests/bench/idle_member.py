@@ -24,7 +24,6 @@ from pipeline.child import child
 from tests.bench.club import MEMBERS
 from tests.bench.measure import cpu_of, table
 
-WARM_UP_S: Final = 150
 SAMPLE_S: Final = 10
 COMPILE: Final = """
 import compileall, consensus, node, pipeline
@@ -33,6 +32,7 @@ for package in consensus, node, pipeline:
 """
 """An installed node has bytecode. Compiling in the daemon would add to its memory and CPU time."""
 STRACE: Final = ("strace", "-DfqqyI3", "--seccomp-bpf", "--trace=fsync,fdatasync", "--signal=none", "-o")
+SMALLEST: Final = {"minutes": 1, "warm_up_s": 10}
 
 
 def _family(pid: int) -> list[int]:
@@ -58,7 +58,7 @@ def _fsyncs(trace: Path) -> Counter[str]:
     return Counter(name or "the directory" for name in re.findall(rf"sync\(\d+<{home}/?\.?(\w*)", trace.read_text()))
 
 
-async def _measure(folder: Path, seconds: int) -> dict[str, str]:
+async def _measure(folder: Path, warm_up_s: int, seconds: int) -> dict[str, str]:
     await trio.run_process([sys.executable, "-P", "-c", COMPILE])
     create_nodes(folder, MEMBERS, Carrier.LOOPBACK, TIMINGS[Mode.MAINNET], founders=MEMBERS)
     trace = folder / "trace"
@@ -71,7 +71,7 @@ async def _measure(folder: Path, seconds: int) -> dict[str, str]:
             log = stack.enter_context((home / "log").open("ab")).fileno()
             daemon = child(command, stdout=subprocess.DEVNULL, stderr=log, ending=signal.SIGTERM)
             daemons.append((await stack.enter_async_context(daemon)).pid)
-        await trio.sleep(WARM_UP_S)
+        await trio.sleep(warm_up_s)
         start, before, samples = trio.current_time(), _fsyncs(trace), []
         for elapsed in range(0, seconds + 1, SAMPLE_S):
             await trio.sleep_until(start + elapsed)
@@ -85,9 +85,9 @@ async def _measure(folder: Path, seconds: int) -> dict[str, str]:
     }
 
 
-def main(folder: Path, _: int, *, minutes: int = 60) -> None:
+def main(folder: Path, _: int, *, minutes: int = 60, warm_up_s: int = 150) -> None:
     """Run the benchmark and print its table."""
     del folder  # the path of a control socket must be short
     with tempfile.TemporaryDirectory(prefix="bm-") as name:
-        results = trio.run(_measure, Path(name), 60 * minutes)
+        results = trio.run(_measure, Path(name), warm_up_s, 60 * minutes)
     table([("", "measured"), *results.items()])

@@ -19,6 +19,7 @@ from tests.system.old_network import OldNetwork
 
 TIMING = replace(TIMINGS[Mode.MAINNET], era_hours=24)
 FIVE_YEARS = 5 * 262_800
+SMALLEST = {"blocks": 1}
 
 
 def _cost(pid):
@@ -68,7 +69,7 @@ async def _measure(folder, blocks):
     print(f"  checkpoint: {size * scale / 1e6:.0f} MB, {fetched[0] * scale / 60:.0f} CPU-minutes")
 
 
-def main(folder, _rounds, blocks=20_000):
+def main(folder: Path, _rounds: int, *, blocks: int = 20_000) -> None:
     """Run the benchmark once."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
         trio.run(_measure, Path(name), blocks)

@@ -35,6 +35,7 @@ from tests.bench.measure import run_json, spread, table
 SIZES: Final = (1_000, 10_000, 100_000)
 CHUNKS_EACH: Final = 10
 HEADS_EACH: Final = 7
+SMALLEST: Final = {"session_counts": (10,)}
 
 
 def _session(number: int, random: Random, files: ChunkFiles) -> Iterator[Put]:
@@ -93,14 +94,14 @@ async def add_blocks(home: Home) -> None:
         )
 
 
-def main(folder: Path, rounds: int, only: int | None = None) -> None:
-    """Run the benchmark and print its table. With `only` that many sessions, the directory is built once and kept."""
-    root = folder / (f"largebackup-{only}" if only else "largebackup")
+def main(folder: Path, rounds: int, *, sessions: int | None = None, session_counts: tuple[int, ...] = SIZES) -> None:
+    """Run the benchmark and print its table. With `sessions`, only that size is run, and its directory is kept."""
+    root = folder / (f"largebackup-{sessions}" if sessions else "largebackup")
     home, to = Home(root / "home"), ("--to", root / "disk")
     lines = [["sessions", "chunks", "", "CPU-s", "seconds", "MB"]]
 
     def measured(
-        sessions: int,
+        count: int,
         step: str,
         times: int,
         *words: str | Path,
@@ -113,35 +114,35 @@ def main(folder: Path, rounds: int, only: int | None = None) -> None:
                 trio.run(before, home)
             runs.append(run_json(command, cwd=Path.cwd()))
         costs = map(spread, zip(*(run["costs"] for run in runs), strict=True), ("{:.2f}", "{:.1f}", "{:.0f}"))
-        lines.append([f"{sessions:,}", f"{sessions * CHUNKS_EACH:,}", step, *costs])
+        lines.append([f"{count:,}", f"{count * CHUNKS_EACH:,}", step, *costs])
         print(" ", *lines[-1], file=sys.stderr, flush=True)
         result: dict[str, Any] = runs[-1]
         return result
 
     try:
-        for sessions in [only] if only else SIZES:
-            if is_new := not (only and (root / "disk").exists()):
+        for count in [sessions] if sessions else session_counts:
+            if is_new := not (sessions and (root / "disk").exists()):
                 shutil.rmtree(root, ignore_errors=True)
                 root.mkdir()
-                trio.run(grow, home, range(sessions))
+                trio.run(grow, home, range(count))
                 (root / "disk").mkdir()
-            measured(sessions, "first backup" if is_new else "warm-up", 1, "--chunks", *to)
-            if measured(sessions, "nothing new", rounds, "--chunks", *to)["sent"]:
+            measured(count, "first backup" if is_new else "warm-up", 1, "--chunks", *to)
+            if measured(count, "nothing new", rounds, "--chunks", *to)["sent"]:
                 raise RuntimeError("a backup with nothing new uploaded something")
-            measured(sessions, "100 new blocks", rounds, "--chunks", *to, before=add_blocks)
-            measured(sessions, "the same with --chain", rounds, "--chunks", "--chain", *to, before=add_blocks)
-            measured(sessions, "one new session", 1, "--chunks", *to, before=_add_session)
+            measured(count, "100 new blocks", rounds, "--chunks", *to, before=add_blocks)
+            measured(count, "the same with --chain", rounds, "--chunks", "--chain", *to, before=add_blocks)
+            measured(count, "one new session", 1, "--chunks", *to, before=_add_session)
             for listing in home.backups.glob("copies/*/chunks"):
                 listing.unlink()
-            measured(sessions, "nothing new, listing not cached", 1, "--chunks", *to)
-            if only:
+            measured(count, "nothing new, listing not cached", 1, "--chunks", *to)
+            if sessions:
                 break
             shutil.rmtree(home.chunks)
-            came = measured(sessions, "restore", 1, "restore", root / "new", "--keys", home.vault, *to)
-            if (came["sessions"], came["chunks"]) != (sessions + 1, (sessions + 1) * CHUNKS_EACH):
+            came = measured(count, "restore", 1, "restore", root / "new", "--keys", home.vault, *to)
+            if (came["sessions"], came["chunks"]) != (count + 1, (count + 1) * CHUNKS_EACH):
                 raise RuntimeError(f"the restore is incomplete: {came}")
     finally:
-        if not only:
+        if not sessions:
             shutil.rmtree(root, ignore_errors=True)
     table(lines)
 

@@ -25,10 +25,10 @@ from node.store.redo import LoggedStore
 from node.store.rows import row_key
 from tests.bench.measure import own_peak_mb, run_json, spread, table
 
-SESSIONS: Final = 100_000
 CHUNKS_EACH: Final = 10
 HEADS_EACH: Final = 7
 TABLES: Final = ("sessions", "manifests", "summaries", "chunks", "files", "placements", "commitments", "heads")
+SMALLEST: Final = {"session_count": 20}
 
 
 def rows_of(number: int, random: Random) -> Iterator[Put]:
@@ -62,34 +62,36 @@ def resident_mb() -> float:
     return int(Path("/proc/self/status").read_text().partition("VmRSS:")[2].split()[0]) / 1000
 
 
-async def build(folder: Path) -> float:
+async def build(folder: Path, sessions: int) -> float:
     random = Random(31)
     async with opened(folder) as store:
-        for first in range(0, SESSIONS, 2000):
-            await store.commit([row for number in range(first, first + 2000) for row in rows_of(number, random)])
+        for first in range(0, sessions, 2000):
+            await store.commit(
+                [row for number in range(first, min(first + 2000, sessions)) for row in rows_of(number, random)]
+            )
         return resident_mb()
 
 
-async def read(folder: Path) -> float:
+async def read(folder: Path, sessions: int) -> float:
     with read_only(folder / "store") as reader:
-        assert (reader.count("sessions"), reader.count("chunks")) == (SESSIONS, SESSIONS * CHUNKS_EACH)
+        assert (reader.count("sessions"), reader.count("chunks")) == (sessions, sessions * CHUNKS_EACH)
         assert len(list(reader.scan("summaries", reverse=True, limit=20))) == 20
         return resident_mb()
 
 
-async def start(folder: Path) -> float:
+async def start(folder: Path, sessions: int) -> float:
     async with opened(folder) as store:
-        assert store.count("chunks") == SESSIONS * CHUNKS_EACH
+        assert store.count("chunks") == sessions * CHUNKS_EACH
         return resident_mb()
 
 
-async def scan(folder: Path) -> float:
+async def scan(folder: Path, sessions: int) -> float:
     async with opened(folder) as store:
         for name in TABLES:
             rows = 0
             async for _ in store.scan(name):
                 rows += 1
-            assert rows == store.count(name)
+            assert rows == store.count(name) >= sessions
         return resident_mb()
 
 
@@ -104,7 +106,7 @@ def forget_counts(folder: Path) -> None:
         txn.delete(COUNTS)
 
 
-STEPS: Final[dict[str, tuple[Callable[[Path], object], Callable[[Path], Awaitable[float]]]]] = {
+STEPS: Final[dict[str, tuple[Callable[[Path], object], Callable[[Path, int], Awaitable[float]]]]] = {
     "open for reading, count, newest 20": (lambda _: None, read),
     "open for writing": (lambda _: None, start),
     "the same after a crash": (crash, start),
@@ -115,14 +117,16 @@ STEPS: Final[dict[str, tuple[Callable[[Path], object], Callable[[Path], Awaitabl
 }
 
 
-def main(folder: Path, rounds: int) -> None:
+def main(folder: Path, rounds: int, *, session_count: int = 100_000) -> None:
     """Run the benchmark and print its table."""
     path = folder / "largestore"
     shutil.rmtree(path, ignore_errors=True)
     path.mkdir()
 
-    def measured(step: Callable[[Path], Awaitable[float]]) -> list[float]:
-        values: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(path)], cwd=Path.cwd())
+    def measured(step: Callable[[Path, int], Awaitable[float]]) -> list[float]:
+        values: list[float] = run_json(
+            [sys.executable, "-m", __name__, step.__name__, str(path), str(session_count)], cwd=Path.cwd()
+        )
         return values
 
     try:
@@ -144,5 +148,5 @@ def main(folder: Path, rounds: int) -> None:
 
 if __name__ == "__main__":
     began, spent = time.perf_counter(), time.process_time()
-    kept = trio.run(globals()[sys.argv[1]], Path(sys.argv[2]))
+    kept = trio.run(globals()[sys.argv[1]], Path(sys.argv[2]), int(sys.argv[3]))
     print(json.dumps([time.process_time() - spent, time.perf_counter() - began, own_peak_mb(), kept]))

@@ -32,22 +32,30 @@ from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
 from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import TorBrowser, tor_browser
-from tests.bench.circuit_cost import CostRow, measure_cost, print_cost
+from tests.bench.circuit_cost import VISITS, CostRow, measure_cost, print_cost
 from tests.bench.distant import DistantResult, measure_distant, print_distant
 from tests.bench.distant_guests import THIS, sharing
-from tests.bench.distant_plan import LAYOUTS, SESSIONS
+from tests.bench.distant_plan import LAYOUTS, LENGTH, SESSIONS, SessionLength
 from tests.bench.line import LOOPBACK_MBIT, Handler, Line, listening_at
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, share_x_cookie
 from tests.bench.session import KEYS, MBIT, SETTLE_S, type_keys, working
-from tests.bench.unattended import AccessRow, measure_access, print_access
+from tests.bench.unattended import WAITING_S, AccessRow, measure_access, print_access
 from tests.system.waiting import awaited
 
 RTTS: Final = (0, 300)
 PARTS: Final = ("share", "access", "cost", "distant")
 PINGS: Final = 7
 ONE_CIRCUIT: Final = "Lucid, one circuit"
+SMALLEST: Final = {
+    "rtts": (300,),
+    "waiting_s": 1,
+    "visits": ((2, 5),),
+    "layouts": (1,),
+    "sessions": 1,
+    "length": SessionLength(settling_s=0, calm_keys=2, stalled_keys=2),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +167,7 @@ async def _distant_browser(
 
 
 async def _measure(
-    folder: Path, rtts: Sequence[int], mbit: float, parts: Sequence[str], rounds: int
+    folder: Path, rtts: Sequence[int], mbit: float, parts: Sequence[str], rounds: int, waiting_s: int
 ) -> tuple[list[Row], list[AccessRow]]:
     rows, access_rows = list[Row](), list[AccessRow]()
     async with (
@@ -177,7 +185,9 @@ async def _measure(
                 if part == "share":
                     rows += await _compare(own, net.torrc, browser, host, partial(Row, added_ms, round_trip))
                 else:
-                    access_rows.append(await measure_access(own, net.torrc, browser, rounds, added_ms, round_trip))
+                    access_rows.append(
+                        await measure_access(own, net.torrc, browser, rounds, added_ms, round_trip, waiting_s)
+                    )
     return rows, access_rows
 
 
@@ -200,10 +210,13 @@ def main(
     only: Sequence[str] = (),
     rtts: Sequence[int] = (),
     mbit: float | None = None,
-    layouts: Sequence[int] = (),
-    sessions: int | None = None,
+    layouts: Sequence[int] = LAYOUTS,
+    sessions: int = SESSIONS,
     is_short: bool = False,
     as_json: bool = False,
+    waiting_s: int = WAITING_S,
+    visits: Sequence[tuple[int, int]] = VISITS,
+    length: SessionLength = LENGTH,
 ) -> None:
     """Measure and print the chosen parts. `rounds` applies to unattended access."""
     parts = only or PARTS
@@ -216,13 +229,11 @@ def main(
     with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as folder:
         share_x_cookie(Path(folder))
         if nearby := [part for part in parts if part in {"share", "access"}]:
-            rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, nearby, rounds)
+            rows, access_rows = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, nearby, rounds, waiting_s)
         if "cost" in parts:
-            cost_rows = trio.run(measure_cost, Path(folder), (layouts or LAYOUTS)[0])
+            cost_rows = trio.run(measure_cost, Path(folder), layouts[0], visits)
         if "distant" in parts:
-            distant = trio.run(
-                partial(measure_distant, is_short=is_short), Path(folder), layouts or LAYOUTS, sessions or SESSIONS
-            )
+            distant = trio.run(partial(measure_distant, is_short=is_short), Path(folder), layouts, sessions, length)
     if as_json:
         samples = [{"product": name, **asdict(result)} for name, result in distant.items()]
         print(json.dumps([*map(asdict, (*rows, *access_rows, *cost_rows)), *samples]))

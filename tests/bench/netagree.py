@@ -35,8 +35,6 @@ from tests.bench.netcrowd import PYTHON, NodeGroup, wait_until
 from tests.bench.netload import DEGREE_LOW, HEAD, TOPIC, make_message
 from tests.bench.netours import SEED_KEYS, OurNode, keys_of, peer_of
 
-NODES: Final = 20
-MESSAGES: Final = 200
 EVERY_S: Final = 0.2
 SETTLE_S: Final = 60
 LIMITS: Final = PeerLimits(gossip=GossipLimits(flood_bytes_max=0))
@@ -54,13 +52,14 @@ LINKS: Final = LinkModel(
 )
 MEAN_APART: Final = 0.15
 SHARES_APART: Final = 0.10
+SMALLEST: Final = {"nodes": 5, "messages": 5, "settle_s": 10}
 
 
 class Outcome(NamedTuple):
     """The delivery results of one side."""
 
     delivered: int
-    """Out of MESSAGES · (NODES − 1)."""
+    """Counted for each message and receiver."""
     hops: Counter[int]
     mesh: float
     links: float
@@ -78,17 +77,17 @@ def _hops(brought: Mapping[int, Mapping[int, int]], authors: Sequence[int]) -> C
     return hops
 
 
-def simulated(seed: int) -> Outcome:
+def simulated(seed: int, nodes: int, messages: int) -> Outcome:
     """Run the scenario in netsim."""
     verify = CachedVerify()
-    numbers = {NodeId(keys_of(number).public): number for number in range(NODES)}
+    numbers = {NodeId(keys_of(number).public): number for number in range(nodes)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
         del records  # no node restarts
         return peer_of(numbers[me], rng, verify, lambda _node: (), LIMITS, SEED_KEYS)
 
     world = World(seed, make, LINKS)
-    brought: dict[int, dict[int, int]] = {message: {} for message in range(MESSAGES)}
+    brought: dict[int, dict[int, int]] = {message: {} for message in range(messages)}
 
     def delivered(_now: int, node: int, fact: Delivered) -> None:
         if fact.source != (me := world.nodes[node].id) and fact.author != me:
@@ -99,40 +98,41 @@ def simulated(seed: int) -> Outcome:
     for node in numbers:
         world.add(node)
     world.run(begun + 1000)
-    for number in range(NODES):
+    for number in range(nodes):
         world.command(number, Subscribe(TOPIC))
     world.run(begun + 1000 * SETTLE_S)
     peers = [node.machine for node in world.nodes if isinstance(node.machine, Peer)]
     mesh, links = _means([(len(peer.gossip.mesh(TOPIC)), len(peer.connected)) for peer in peers])
     authors = []
-    for message in range(MESSAGES):
-        authors.append(rng.randrange(NODES))
+    for message in range(messages):
+        authors.append(rng.randrange(nodes))
         world.command(authors[-1], Publish(TOPIC, make_message(message)))
         world.run(world.now + int(1000 * EVERY_S))
     world.run(world.now + 10_000)
     return Outcome(sum(map(len, brought.values())), _hops(brought, authors), mesh, links)
 
 
-def real(seed: int) -> Outcome:
+def real(seed: int, nodes: int, messages: int, settle_s: int) -> Outcome:
     """Run the scenario in real processes."""
     rng = random.Random(seed)
-    with NodeGroup((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
-        crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
-        time.sleep(SETTLE_S)
+    with NodeGroup((*PYTHON, "tests.bench.netagree"), nodes) as crowd:
+        crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(nodes)})
+        crowd.ask_all("fill")  # the first attempt to join came before the addresses
+        time.sleep(settle_s)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, SETTLE_S):
-            raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after two minutes")
+            raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers")
         mesh, links = _means([(one["mesh"], one["links"]) for one in crowd.ask_all("state")])
         start = time.monotonic() + 1
-        authors = [rng.randrange(NODES) for _ in range(MESSAGES)]
+        authors = [rng.randrange(nodes) for _ in range(messages)]
         plan: dict[int, list[tuple[int, float]]] = {}
         for message, author in enumerate(authors):
             plan.setdefault(author, []).append((message, start + EVERY_S * message))
         crowd.ask({number: {"do": "publish", "plan": part} for number, part in plan.items()})
-        time.sleep(EVERY_S * MESSAGES)
-        expected = MESSAGES * (NODES - 1)
+        time.sleep(EVERY_S * messages)
+        expected = messages * (nodes - 1)
         wait_until(lambda: sum(one["got"] for one in crowd.ask_all("state")) == expected, 60)
-        brought: dict[int, dict[int, int]] = {message: {} for message in range(MESSAGES)}
-        numbers = {keys_of(number).public.hex()[:8]: number for number in range(NODES)}
+        brought: dict[int, dict[int, int]] = {message: {} for message in range(messages)}
+        numbers = {keys_of(number).public.hex()[:8]: number for number in range(nodes)}
         for node, got in enumerate(crowd.ask_all("results")):
             for message, _, source in got:
                 brought[message][node] = numbers[source]
@@ -144,11 +144,11 @@ def _means(values: Iterable[tuple[int, int]]) -> tuple[float, float]:
     return statistics.mean(meshes), statistics.mean(links)
 
 
-def main(_: Path, rounds: int) -> None:
+def main(_: Path, rounds: int, *, nodes: int = 20, messages: int = 200, settle_s: int = SETTLE_S) -> None:
     """Run both sides and print the table. Raises RuntimeError if they disagree."""
     sides = {
-        "netsim": [simulated(seed) for seed in range(1, rounds + 1)],
-        "processes": [real(seed) for seed in range(1, rounds + 1)],
+        "netsim": [simulated(seed, nodes, messages) for seed in range(1, rounds + 1)],
+        "processes": [real(seed, nodes, messages, settle_s) for seed in range(1, rounds + 1)],
     }
     rows = [["", "delivered %", "mean hops", "mean of each round", "1 hop %", "2 %", "3 %", "more %", "mesh", "links"]]
     shares: list[dict[int, float]] = []
@@ -160,7 +160,7 @@ def main(_: Path, rounds: int) -> None:
         means.append(_mean(hops))
         rows.append([
             name,
-            f"{100 * sum(one.delivered for one in outcomes) / (rounds * MESSAGES * (NODES - 1)):.2f}",
+            f"{100 * sum(one.delivered for one in outcomes) / (rounds * messages * (nodes - 1)):.2f}",
             f"{means[-1]:.3f}",
             " ".join(f"{_mean(one.hops):.2f}" for one in outcomes),
             *(f"{100 * shares[-1].get(count, 0):.1f}" for count in (1, 2, 3)),
@@ -172,7 +172,7 @@ def main(_: Path, rounds: int) -> None:
     apart = abs(means[0] - means[1])
     variation = sum(abs(shares[0].get(count, 0) - shares[1].get(count, 0)) for count in {*shares[0], *shares[1]}) / 2
     print(f"  difference: mean {apart:.3f} (limit {MEAN_APART}), shares {variation:.3f} (limit {SHARES_APART})")
-    everything = all(one.delivered == MESSAGES * (NODES - 1) for outcomes in sides.values() for one in outcomes)
+    everything = all(one.delivered == messages * (nodes - 1) for outcomes in sides.values() for one in outcomes)
     if not (everything and apart <= MEAN_APART and variation <= SHARES_APART):
         raise RuntimeError("the simulator and the processes do not agree")
 

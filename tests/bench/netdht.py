@@ -20,12 +20,12 @@ from tests.bench.measure import spread, table
 from tests.bench.netcrowd import PYTHON, NodeGroup, js
 from tests.bench.netours import SEED_KEYS, OurNode
 
-NODES: Final = 50
 K: Final = 20
 FILLS: Final = 4
 KEYS: Final = 20
 GETS: Final = 3
 OURS, JS = "ours", "js-libp2p"
+SMALLEST: Final = {"nodes": 4}
 
 
 class Round(NamedTuple):
@@ -42,11 +42,11 @@ class Round(NamedTuple):
     """The mean number of nodes that stored a value."""
 
 
-def measure(command: Sequence[str], seed: int) -> Round:
+def measure(command: Sequence[str], seed: int, nodes: int) -> Round:
     """Run one round of one implementation."""
     rng = random.Random(seed)
-    with NodeGroup(command, NODES) as crowd:
-        for number in range(NODES):
+    with NodeGroup(command, nodes) as crowd:
+        for number in range(nodes):
             crowd.ask({number: {"do": "meet", "all": crowd.addresses}})
         contacts = [0]
         for _ in range(FILLS):
@@ -56,7 +56,7 @@ def measure(command: Sequence[str], seed: int) -> Round:
         put: dict[str, int] = {}
         kept = []
         for name in range(KEYS):
-            at = rng.randrange(NODES)
+            at = rng.randrange(nodes)
             ((_, answer),) = crowd.ask({at: {"do": "put", "name": str(name)}}).items()
             put[answer["address"]] = at
             kept.append(answer["kept"])
@@ -64,11 +64,13 @@ def measure(command: Sequence[str], seed: int) -> Round:
         before = sum(one["cpu"] for one in crowd.ask_all("state"))
         wanted = [(address, name) for name, address in enumerate(put)] * GETS
         for address, name in rng.sample(wanted, len(wanted)):
-            at = rng.choice([number for number in range(NODES) if number != put[address]])
+            at = rng.choice([number for number in range(nodes) if number != put[address]])
             ((_, answer),) = crowd.ask({at: {"do": "get", "address": address}}).items()
             took.append(answer.get("ms", float("inf")))
             right += answer.get("found") == f"the value of {name}"
         cpu = sum(one["cpu"] for one in crowd.ask_all("state")) - before
+        if not right:
+            raise RuntimeError(f"no value was found by {command[-1]}")
         took.sort()
         middle, high = took[len(took) // 2], took[9 * len(took) // 10]
         return Round(
@@ -81,15 +83,15 @@ def measure(command: Sequence[str], seed: int) -> Round:
         )
 
 
-def main(_: Path, rounds: int) -> dict[str, list[Round]]:
-    """Run the benchmark, print its table and return the rounds of each implementation."""
+def main(_: Path, rounds: int, *, nodes: int = 50) -> None:
+    """Run the benchmark and print its results."""
     commands = {OURS: (*PYTHON, "tests.bench.netdht"), JS: js("dht.mjs")}
     seen: dict[str, list[Round]] = {name: [] for name in commands}
     for number in range(1, rounds + 1):
         for name in random.sample(sorted(commands), len(commands)):
-            seen[name].append(one := measure(commands[name], number))
+            seen[name].append(one := measure(commands[name], number, nodes))
             print(f"  round {number}, {name}: {one.found:.0f} %, p50 {one.p50_ms:.0f} ms", flush=True)
-    print(f"  {NODES} processes, {KEYS} values, {KEYS * GETS} gets, {rounds} rounds; median [lowest … highest]")
+    print(f"  {nodes} processes, {KEYS} values, {KEYS * GETS} gets, {rounds} rounds; median [lowest … highest]")
     heads = ("found %", "get p50 ms", "p90 ms", "CPU ms per get, all nodes", "contacts", "nodes per value")
     forms = ("{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}")
     rows = [["", *heads]]
@@ -98,7 +100,6 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
     table(rows)
     ratios = [ours.p50_ms / theirs.p50_ms for ours, theirs in zip(seen[OURS], seen[JS], strict=True)]
     print(f"  get p50 of ours / {JS}: {spread(ratios)}")
-    return seen
 
 
 if __name__ == "__main__":

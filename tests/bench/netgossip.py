@@ -20,20 +20,29 @@ from tests.bench.measure import spread, table
 from tests.bench.netcrowd import PYTHON, NodeGroup, js, wait_until
 from tests.bench.netload import DEGREE_LOW
 
-NODES: Final = 20
-CYCLES: Final = 4
-"""This gives up to 8 links per node."""
-SETTLE_S: Final = 8.0
 QUIET_S: Final = 15.0
-BURST: Final = 500
 WARM_UP_RATE: Final = 20
-PHASES: Final = {"4/s": (4, 60), "20/s": (20, 200)}
-"""The rate per second and the total number of messages, which random nodes publish."""
 OURS, STOCK, JS = "ours", "py-libp2p", "js-libp2p"
-WARM_UP: Final = {OURS: 400, STOCK: 20, JS: 400}
-"""The number of uncounted warm-up messages, for JavaScript's JIT. py-libp2p has no JIT, and would need minutes for
-400.
-"""
+STOCK_WARM_UP: Final = 20
+"""py-libp2p has no JIT, and would need minutes for the whole warm-up."""
+
+
+class GossipLoad(NamedTuple):
+    """The network and the messages of a round."""
+
+    nodes: int = 20
+    cycles: int = 4
+    """Each gives a node up to two links."""
+    settle_s: float = 8.0
+    warm_up: int = 400
+    """The number of uncounted messages, for JavaScript's JIT."""
+    phases: tuple[tuple[int, int], ...] = ((4, 60), (20, 200))
+    """The rate per second and the total number of messages, which random nodes publish."""
+    burst: int = 500
+
+
+FULL: Final = GossipLoad()
+SMALLEST: Final = {"load": GossipLoad(nodes=5, cycles=20, settle_s=1, warm_up=2, phases=((20, 5),), burst=5)}
 
 
 class Phase(NamedTuple):
@@ -58,36 +67,36 @@ class Round(NamedTuple):
     phases: Mapping[str, Phase]
 
 
-def measure(command: Sequence[str], seed: int, warm_up: int) -> Round:
+def measure(command: Sequence[str], seed: int, load: GossipLoad, warm_up: int) -> Round:
     """Run one round of one implementation."""
     rng = random.Random(seed)
-    with NodeGroup(command, NODES) as crowd:
-        crowd.link(seed, CYCLES)
+    with NodeGroup(command, load.nodes) as crowd:
+        crowd.link(seed, load.cycles)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, 60):
             raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after a minute")
-        time.sleep(SETTLE_S)
-        _phase(crowd, _plan(rng, WARM_UP_RATE, range(warm_up)))
-        time.sleep(SETTLE_S)
+        time.sleep(load.settle_s)
+        _phase(crowd, _plan(rng, load.nodes, WARM_UP_RATE, range(warm_up)))
+        time.sleep(load.settle_s)
         before, began = _cpu(crowd), time.monotonic()
-        time.sleep(SETTLE_S)
-        idle = 100 * (_cpu(crowd) - before) / (time.monotonic() - began) / NODES
+        time.sleep(load.settle_s)
+        idle = 100 * (_cpu(crowd) - before) / (time.monotonic() - began) / load.nodes
         first, phases = warm_up, dict[str, Phase]()
-        for name, (rate, count) in PHASES.items():
-            phases[name] = _phase(crowd, _plan(rng, rate, range(first, first + count)))
+        for rate, count in load.phases:
+            phases[f"{rate}/s"] = _phase(crowd, _plan(rng, load.nodes, rate, range(first, first + count)))
             first += count
         states = crowd.ask_all("state")
         start = time.monotonic() + 0.5
-        burst = {rng.randrange(NODES): [(number, start) for number in range(first, first + BURST)]}
+        burst = {rng.randrange(load.nodes): [(number, start) for number in range(first, first + load.burst)]}
         phases["burst"] = _phase(crowd, burst)
         mesh = statistics.mean(one["mesh"] for one in states)
         return Round(idle, statistics.mean(one["mb"] for one in states), mesh, phases)
 
 
-def _plan(rng: random.Random, rate: int, numbers: range) -> dict[int, list[tuple[int, float]]]:
+def _plan(rng: random.Random, nodes: int, rate: int, numbers: range) -> dict[int, list[tuple[int, float]]]:
     start = time.monotonic() + 0.5
     plan: dict[int, list[tuple[int, float]]] = {}
     for index, number in enumerate(numbers):
-        plan.setdefault(rng.randrange(NODES), []).append((number, start + index / rate))
+        plan.setdefault(rng.randrange(nodes), []).append((number, start + index / rate))
     return plan
 
 
@@ -97,7 +106,7 @@ def _cpu(crowd: NodeGroup) -> float:
 
 def _phase(crowd: NodeGroup, plan: Mapping[int, Sequence[tuple[int, float]]]) -> Phase:
     count = sum(map(len, plan.values()))
-    expected = count * (NODES - 1)
+    expected = count * (len(crowd) - 1)
     before, began = _cpu(crowd), time.monotonic()
     crowd.ask({number: {"do": "publish", "plan": part} for number, part in plan.items()})
     last, moved, cpu = 0, max(at for part in plan.values() for _, at in part), before
@@ -114,15 +123,15 @@ def _phase(crowd: NodeGroup, plan: Mapping[int, Sequence[tuple[int, float]]]) ->
     waits = sorted(wait for _, wait, _ in came) or [float("nan")]
     return Phase(
         100 * len(came) / expected,
-        1000 * (cpu - before) / count / NODES,
+        1000 * (cpu - before) / count / len(crowd),
         1000 * waits[len(waits) // 2],
         1000 * waits[int(0.99 * (len(waits) - 1))],
         end - began,
     )
 
 
-def main(_: Path, rounds: int) -> dict[str, list[Round]]:
-    """Run the benchmark, print its tables and return the rounds of each implementation."""
+def main(_: Path, rounds: int, *, load: GossipLoad = FULL) -> None:
+    """Run the benchmark and print its results."""
     commands = {
         OURS: (*PYTHON, "tests.bench.netours"),
         STOCK: (*PYTHON, "tests.bench.netstock"),
@@ -131,11 +140,13 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
     seen: dict[str, list[Round]] = {name: [] for name in commands}
     for number in range(1, rounds + 1):
         for name in random.sample(sorted(commands), len(commands)):
-            seen[name].append(one := measure(commands[name], number, WARM_UP[name]))
+            seen[name].append(
+                one := measure(commands[name], number, load, STOCK_WARM_UP if name == STOCK else load.warm_up)
+            )
             summaries = [f"{phase} {of.delivered:.0f} % {of.cpu_ms:.2f} ms" for phase, of in one.phases.items()]
             print(f"  round {number}, {name}: {', '.join(summaries)}", flush=True)
-    print(f"  {NODES} processes, {rounds} rounds; median [lowest … highest]")
-    for phase in (*PHASES, "burst"):
+    print(f"  {load.nodes} processes, {rounds} rounds; median [lowest … highest]")
+    for phase in seen[OURS][0].phases:
         heads = ("delivered %", "CPU ms per message and node", "p50 ms", "p99 ms", "last delivery, s")
         forms = ("{:.1f}", "{:.2f}", "{:.0f}", "{:.0f}", "{:.1f}")
         rows = [[phase, *heads]]
@@ -161,4 +172,3 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
             ),
         ]
     )
-    return seen

@@ -20,6 +20,7 @@ from tests.bench.measure import own_peak_mb, run_json, spread, table
 
 SEED: Final = 7
 OPTIONS: Final = {"join_s": "60", "messages": "60", "look_ups": "200"}
+SMALLEST: Final = {"node_counts": (10,), "virtual_minutes": 15}
 
 
 def peers(nodes: int, minutes: int, *, counts: bool) -> dict[str, Any]:

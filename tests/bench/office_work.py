@@ -24,6 +24,7 @@ ACTIVITIES: Final = {
     "idle": 45,
 }
 """The seconds of each activity in one round of four minutes."""
+BRIEF_ACTIVITIES: Final = dict.fromkeys(ACTIVITIES, 1)
 
 Colour = tuple[int, int, int]
 Span = tuple[str, Colour]
@@ -82,7 +83,7 @@ class Office:
         for y in range(0, _VIEW - _LINE, _LINE):
             _write(self._editor, 60, y, self._code(), _MONO)
 
-    def round(self) -> Iterator[tuple[str, Pixels]]:
+    def round(self, durations: dict[str, int]) -> Iterator[tuple[str, Pixels]]:
         """Yield the activity and the screen for each frame interval of one round."""
         activities = {
             "reading": self._read(with_photos=False),
@@ -93,7 +94,7 @@ class Office:
             "pointer": self._point(),
             "idle": self._idle(),
         }
-        for name, seconds in ACTIVITIES.items():
+        for name, seconds in durations.items():
             for window in islice(activities[name], seconds * self._fps):
                 self._screen[_BAR:] = window
                 x, y = self._pointer

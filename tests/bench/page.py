@@ -25,7 +25,7 @@ import trio
 from node.control.client import ask
 from node.home.data_directory import Home
 from node.web.accounts import Accounts, Scope
-from tests.bench.hour import MINUTES, as_cast, as_film, as_instructions, of_frames
+from tests.bench.hour import as_cast, as_film, as_instructions, of_frames
 from tests.bench.measure import cpu_of, spread, table
 from tests.bench.relay import Relay, relayed
 from tests.bench.sessions import fill
@@ -34,11 +34,10 @@ from tests.reservations import free_port
 from tests.system.homes import Homes, typed
 
 OTHERS: Final = Path(sys.prefix) / "others"
-SEEKS: Final = (1800, 600, 1500)
-"""Seek positions in seconds. The later seeks land in data that sequential players have already loaded."""
+SEEKS: Final = (30, 10, 25)
+"""Seek positions in sixtieths of the video. The later ones land in data that sequential players have already loaded."""
 CALLS: Final = 100
 """Within a token's burst limit of 200."""
-MANY: Final = 10_000
 MAINNET_SLOTS: Final = "slot_s=120"
 """A devnet's fast slots and epochs would add their own CPU time to that of the requests."""
 LONG_HOURS: Final = 8
@@ -56,15 +55,16 @@ SEEK: Final = """window.took = 0
 opened.then(async seek => { const began = performance.now(); await seek(%d); window.took = performance.now() - began })"""  # noqa: E501
 PATIENCE_S: Final = 600
 """The timeout for one seek."""
+SMALLEST: Final = {"video_minutes": 1, "session_count": 20}
 
 
-async def _measure_player(tab: Browser, relay: Relay, url: str, script: str = "") -> dict[str, float]:
+async def _measure_player(tab: Browser, relay: Relay, url: str, minutes: int, script: str = "") -> dict[str, float]:
     """Measure one player's load and seek times, the megabytes transferred, and its tab's memory."""
     relay.bytes, began = 0, time.perf_counter()
     await tab.show(url)
     await tab.run(f"{script}return opened.then(() => true)")
     first, sent = time.perf_counter() - began, relay.bytes
-    seeks = [await _seek(tab, second) for second in SEEKS]
+    seeks = [await _seek(tab, position * minutes) for position in SEEKS]
     metrics = {
         "first frame, s": first,
         "MB by then": sent / 1e6,
@@ -144,16 +144,16 @@ async def _sign_in(tab: Browser, where: str, home: Home) -> None:
             await trio.sleep(0.05)
 
 
-async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float]]]:
+async def _players(folder: Path, homes: Homes, rounds: int, minutes: int) -> Mapping[str, list[dict[str, float]]]:
     """Measure each player in turn, in a fresh browser."""
     record = [sys.executable, "-P", "-m", "node", "--home", str(homes.path(0)), "record", "--input", "-"]
     with subprocess.Popen(
         record, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as recorder:
         assert recorder.stdin is not None
-        for part in of_frames(as_film(folder), MINUTES):
+        for part in of_frames(as_film(folder), minutes):
             recorder.stdin.write(part)
-    for name, parts in {"guacamole": as_instructions(), "asciinema": as_cast()}.items():
+    for name, parts in {"guacamole": as_instructions(minutes), "asciinema": as_cast(minutes)}.items():
         (folder / f"{name}.html").write_text(OTHER.replace("NAME", name))
         (folder / f"hour.{name}").write_text("".join(parts))
         (folder / f"{name}.mjs").symlink_to(OTHERS / f"{name}.mjs")
@@ -168,10 +168,10 @@ async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list
                     async with relayed(opens) as (relay, where), browser("chromium") as tab:
                         if name == "Lucid":
                             await _sign_in(tab, where, Home(homes.path(0)))
-                            metrics = await _measure_player(tab, relay, f"{where}/play/{session}", OURS)
+                            metrics = await _measure_player(tab, relay, f"{where}/play/{session}", minutes, OURS)
                             samples.append(metrics | {"memory of the server, MB": _memory("node.web")})
                         else:
-                            samples.append(await _measure_player(tab, relay, f"{where}/{name}.html"))
+                            samples.append(await _measure_player(tab, relay, f"{where}/{name}.html", minutes))
     return seen
 
 
@@ -203,7 +203,7 @@ def _cpu_of_descendants(words: str = "") -> float:
     return used
 
 
-async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float]]]:
+async def _calls(homes: Homes, rounds: int, session_count: int) -> Mapping[str, list[dict[str, float]]]:
     """Measure the requests of a node with many sessions. The first round is a warm-up."""
     accounts = Accounts(Home(homes.path(0)).web)
     asked = {
@@ -213,7 +213,7 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float
     }
     seen: dict[str, list[dict[str, float]]] = {name: [] for name in asked}
     async with _daemon_with_web_ui(homes) as port:
-        await _until_reviewed(homes.path(0))
+        await _until_reviewed(homes.path(0), session_count)
         for turn in range(rounds + 1):
             for name, path in asked.items():
                 token = accounts.issue_token(f"{time.time_ns()}", frozenset(Scope))
@@ -228,9 +228,9 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float
     return seen
 
 
-async def _until_reviewed(home: Path) -> None:
+async def _until_reviewed(home: Path, session_count: int) -> None:
     """Wait until the daemon has counted the generated sessions, which it does in the background after its start."""
-    chunks = 2 * (MANY - 1 + 12 * LONG_HOURS)
+    chunks = 2 * (session_count - 1 + 12 * LONG_HOURS)
     with trio.fail_after(PATIENCE_S):
         while (await trio.to_thread.run_sync(ask, home, "status"))["chunks_owed"] < chunks:
             await trio.sleep(1)
@@ -246,14 +246,14 @@ def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> li
     return [[head, *seen], *rows]
 
 
-def main(folder: Path, rounds: int) -> None:
+def main(folder: Path, rounds: int, *, video_minutes: int = 60, session_count: int = 10_000) -> None:
     """Run the benchmark and print its tables."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
         homes, many = Homes(Path(name) / "one"), Homes(Path(name) / "many")
         _create_home(homes)
         _create_home(many, MAINNET_SLOTS)
-        played = trio.run(_players, Path(name), homes, rounds)
-        table(_columns("an hour, played", played))
-        trio.run(fill, Home(many.path(0)), MANY, LONG_HOURS)
-        calls = trio.run(_calls, many, rounds)
-        table(_columns(f"{MANY} sessions, the newest of {LONG_HOURS} hours", calls))
+        played = trio.run(_players, Path(name), homes, rounds, video_minutes)
+        table(_columns(f"{video_minutes} minutes, played", played))
+        trio.run(fill, Home(many.path(0)), session_count, LONG_HOURS)
+        calls = trio.run(_calls, many, rounds, session_count)
+        table(_columns(f"{session_count} sessions, the newest of {LONG_HOURS} hours", calls))

@@ -27,6 +27,7 @@ COUNTS: Final = (40, 1_000)
 LAG: Final = 19
 RATE: Final = 3
 BAN_MS: Final = 25_000
+SMALLEST: Final = {"counts": (2,), "speed": 5}
 
 
 class PaydayLoad(NamedTuple):
@@ -79,19 +80,17 @@ async def measure(folder: Path, count: int, speed: int = 1) -> PaydayLoad:
         )
 
 
-def main(folder: Path, _rounds: int) -> dict[str, object]:
+def main(folder: Path, _rounds: int, *, counts: tuple[int, ...] = COUNTS, speed: int = 1) -> None:
     """Run a small and a large payday side by side, and print their loads."""
 
-    async def report(folder: Path, count: int) -> PaydayLoad:
-        load = await measure(folder, count)
+    async def report(folder: Path, count: int) -> None:
+        load = await measure(folder, count, speed)
         print(
             f"{load.paid} of {count} paid in {load.seconds:.0f} s with {load.bans} bans; "
             f"{load.estimated / TRX:.1f} TRX estimated, {load.burned / TRX:.1f} burned"
         )
         rows = [(name, *map(str, steps), f"{sum(steps) / count:.2f}") for name, steps in load.requests.items()]
         table([("requests", "prepare", "sign", "send", "per payment"), *rows])
-        return load
 
     with TemporaryDirectory(dir=folder) as made:
-        loads = trio.run(run_concurrently, *[partial(report, Path(made) / str(count), count) for count in COUNTS])
-    return {str(count): load._asdict() for count, load in zip(COUNTS, loads, strict=True)}
+        trio.run(run_concurrently, *[partial(report, Path(made) / str(count), count) for count in counts])

@@ -28,15 +28,15 @@ from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME, SPEC
 from tests.node.payouts.test_month_close import CALENDAR, GENESIS, TERMS, Paid
 
-HOLDERS: Final = 10_000
 SLOTS: Final = 21_600
 WANTED_S: Final = 10
 _TOKEN: Final = ADDRESSES["LucidToken"]
+SMALLEST: Final = {"holder_count": 10}
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the times in seconds."""
-    hall = _ended_period()
+def main(folder: Path, rounds: int, *, holder_count: int = 10_000) -> None:
+    """Run the benchmark and print its results."""
+    hall = _ended_period(holder_count)
     measured: dict[str, list[float]] = {"computed": [], "checked": []}
     for _ in range(rounds):
         with tempfile.TemporaryDirectory(dir=folder) as made:
@@ -47,11 +47,10 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             began = time.process_time()
             result = trio.run(_node(hall, Path(made) / "two").check, read_payroll(data))
             measured["checked"].append(time.process_time() - began)
-            if result != (None, ()) or len(payroll.rows()) != HOLDERS + 1:
+            if result != (None, ()) or len(payroll.rows()) != holder_count + 1:
                 raise RuntimeError(f"unexpected payroll: {result}")
     rows = [(name, spread(values), f"{WANTED_S}") for name, values in measured.items()]
-    table([(f"{HOLDERS:,} holders, {SLOTS:,} blocks", "CPU s", "limit"), *rows])
-    return dict(measured)
+    table([(f"{holder_count:,} holders, {SLOTS:,} blocks", "CPU s", "limit"), *rows])
 
 
 def _node(hall: Any, folder: Path) -> PayrollCalculator:
@@ -62,7 +61,7 @@ def _node(hall: Any, folder: Path) -> PayrollCalculator:
     return PayrollCalculator(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
 
 
-def _ended_period() -> Hall:
+def _ended_period(holder_count: int) -> Hall:
     """Build a chain whose payout period 0 has ended, with a reward in every slot and a last block that funds all
     holders.
     """
@@ -74,10 +73,10 @@ def _ended_period() -> Hall:
     vm: Any = hall.evm._child_vm(
         layer, usual, timestamp=SPEC.began_s + SPEC.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)
     )
-    holders = [Address(keccak256(b"holder %d" % number)[:20]) for number in range(HOLDERS)]
+    holders = [Address(keccak256(b"holder %d" % number)[:20]) for number in range(holder_count)]
     for number, holder in enumerate(holders):
         _write(vm, keccak256(holder.rjust(32, b"\0") + (5).to_bytes(32, "big")), 10**18 + number)
-    _write(vm, (6).to_bytes(32, "big"), sum(range(HOLDERS)) + (HOLDERS + 50) * 10**18)
+    _write(vm, (6).to_bytes(32, "big"), sum(range(holder_count)) + (holder_count + 50) * 10**18)
     root = vm.state.make_state_root()
     vm.state.persist()
     header = vm.get_header().copy(state_root=root, block_number=SLOTS)

@@ -20,24 +20,25 @@ from tests.consensus.long_history import ERAS_PER_YEAR, LongHistory
 
 ERAS: Final = round(30 * ERAS_PER_YEAR)
 NETWORKS: Final = ((3, RULES_2), (128, RULES_2), (512, RULES_1))
+SMALLEST: Final = {"eras": 3}
 
 
-def main(_folder: Path, _rounds: int) -> None:
+def main(_folder: Path, _rounds: int, *, eras: int = ERAS) -> None:
     """Run the benchmark once and print its table."""
     rows = [["voters", "rules", "first week", "year 30", "verified in", "from the genesis", "verified in"]]
-    rows += [_measure(LongHistory(voters, rules, ERAS)) for voters, rules in NETWORKS]
+    rows += [_measure(LongHistory(voters, rules, eras), eras) for voters, rules in NETWORKS]
     table(rows)
 
 
-def _measure(history: LongHistory) -> list[str]:
+def _measure(history: LongHistory, eras: int) -> list[str]:
     old = add_hand_overs(history.bare_proof(0), history.log, from_genesis=False)
-    data = pack(add_hand_overs(history.bare_proof(ERAS), history.log, from_genesis=False))
+    data = pack(add_hand_overs(history.bare_proof(eras), history.log, from_genesis=False))
     began = time.process_time()
     proof = read_proof(data)
     reading_s = time.process_time() - began
     sets = [fingerprint for _, fingerprint in voter_sets(proof, history.genesis)]
     longest_s = reading_s + _time(start_at_trusted(proof, history.genesis, {sets[0]}))
-    scale = ERAS / len(proof.hand_overs)
+    scale = eras / len(proof.hand_overs)
     usual_s = reading_s + _time(start_at_trusted(proof, history.genesis, sets)) if is_shortened(proof) else longest_s
     return [
         *(str(history.size), str(history.rules), size(len(pack(old))), size(len(data)), f"{usual_s:.2f} CPU-s"),

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
+from collections.abc import Sequence
 from pathlib import Path
 
 import trio
@@ -18,9 +19,10 @@ from tests.bench.desk import LOADS
 from tests.bench.measure import spread, table
 
 SIZES = ((1920, 1080), (1280, 720))
-SETTLE_S, SECONDS = 3, 8
+SETTLE_S = 3
 TICKS = os.sysconf("SC_CLK_TCK")
 WAYS = ("nobody", "FFmpeg", "Lucid")
+SMALLEST = {"sizes": [(320, 240)], "seconds": 1}
 
 
 def _cpu(*pids: int) -> float:
@@ -58,13 +60,13 @@ def _command(way: str, home: str, display: str, size: tuple[int, int]) -> list[s
     # fmt: on
 
 
-async def _record(way: str, home: str, display: str, size: tuple[int, int]) -> dict[str, float]:
+async def _record(way: str, home: str, display: str, size: tuple[int, int], seconds: int) -> dict[str, float]:
     """Measure the CPU use of the recorder and the X server in % of a core, and the data rate."""
     server = next(pid for pid in _children(os.getpid()) if b"Xvfb" in Path(f"/proc/{pid}/cmdline").read_bytes())
     if way == "nobody":
         before = _cpu(server)
-        await trio.sleep(SECONDS / 2)
-        return {"X server": (_cpu(server) - before) / SECONDS * 200}
+        await trio.sleep(seconds / 2)
+        return {"X server": (_cpu(server) - before) / seconds * 200}
     with tempfile.TemporaryFile() as out:
         async with child(_command(way, home, display, size), stdout=out.fileno(), ending=signal.SIGTERM) as recorder:
             while way == "Lucid" and not any(map(_is_capture_process, _children(recorder.pid))):
@@ -72,24 +74,26 @@ async def _record(way: str, home: str, display: str, size: tuple[int, int]) -> d
             await trio.sleep(SETTLE_S)
             pids = [recorder.pid, *_children(recorder.pid)]
             before, served = _cpu(*pids), _cpu(server)
-            await trio.sleep(SECONDS)
+            await trio.sleep(seconds)
             usage = {
-                "recording": (_cpu(*pids) - before) / SECONDS * 100,
-                "X server": (_cpu(server) - served) / SECONDS * 100,
+                "recording": (_cpu(*pids) - before) / seconds * 100,
+                "X server": (_cpu(server) - served) / seconds * 100,
             }
         out.seek(0)
         whole = out.read()
         taken = json.loads(whole.splitlines()[-1])["bytes_in"] if way == "Lucid" else len(whole)
-    return usage | {"kB/s": taken / (SETTLE_S + SECONDS) / 1000}
+    return usage | {"kB/s": taken / (SETTLE_S + seconds) / 1000}
 
 
-async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[float]]]:
+async def _measure(
+    rounds: int, sizes: Sequence[tuple[int, int]], seconds: int
+) -> dict[tuple[str, str, str], dict[str, list[float]]]:
     samples: dict[tuple[str, str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     with tempfile.TemporaryDirectory(prefix="lucid-bench-") as folder:
         home = f"{folder}/home"
         lucid = [sys.executable, "-m", "node", "--home", home]
         subprocess.run([*lucid, "init", "--insecure-plaintext-keys"], check=True, capture_output=True)
-        for size in SIZES:
+        for size in sizes:
             async with virtual_display(*size) as display:
                 for _ in range(rounds):
                     for load in LOADS:
@@ -98,16 +102,15 @@ async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[flo
                         async with trio.lowlevel.FdStream(reading) as output, child(working, stdout=writing):
                             await output.receive_some(1)
                             for way in WAYS:
-                                for name, value in (await _record(way, home, display, size)).items():
+                                for name, value in (await _record(way, home, display, size, seconds)).items():
                                     samples[f"{size[1]}p", load, way][name].append(value)
     return samples
 
 
-def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the medians."""
-    samples = trio.run(_measure, rounds)
+def main(_folder: Path, rounds: int, *, sizes: Sequence[tuple[int, int]] = SIZES, seconds: int = 8) -> None:
+    """Run the benchmark and print its results."""
+    samples = trio.run(_measure, rounds, sizes, seconds)
     rows = [["15 fps", "load", "", "% of a core", "X server %, beyond the desktop's own", "kB/s"]]
-    result: dict[str, object] = {}
     for (size, load, way), figures in samples.items():
         if way == "nobody":
             continue
@@ -123,10 +126,4 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
                 spread(figures["kB/s"], "{:.1f}"),
             ]
         )
-        result[f"{size} {load} {way}"] = {
-            "percent": statistics.median(figures["recording"]),
-            "server_percent": statistics.median(server),
-            "kb_s": statistics.median(figures["kB/s"]),
-        }
     table(rows)
-    return result

@@ -3,11 +3,9 @@
 Rounds are interleaved, and the results are medians and ratios with their ranges.
 """
 
-import json
 import os
 import random
 import shutil
-import statistics
 import subprocess
 import sys
 from pathlib import Path
@@ -18,14 +16,15 @@ from tests.bench.measure import Cost, run, spread, table
 SHARES = {"H.264": 1_400_000_000, "audit log": 100_000_000, "incompressible": 520_000_000}
 PEERS = ("zstd", "age", "age-keygen", "restic", "borg")
 PACKAGES = "zstd age restic borgbackup"
+SMALLEST = {"shares": {"H.264": 1_000_000, "audit log": 100_000, "incompressible": 10_000_000}}
 
 
-def make_input(folder: Path) -> Path:
+def make_input(folder: Path, shares: dict[str, int]) -> Path:
     """Generate the input file once: libx264 video of a moving noisy pattern, audit trail lines, and random bytes."""
     whole = folder / "input.bin"
-    if whole.exists() and whole.stat().st_size >= sum(SHARES.values()):
+    if whole.exists() and whole.stat().st_size >= sum(shares.values()):
         return whole
-    print("generating the input (about a minute) …", flush=True)
+    print("generating the input (up to a minute) …", flush=True)
     draw = random.Random(7)
     partial = folder / "input.partial"
     # fmt: off
@@ -36,15 +35,15 @@ def make_input(folder: Path) -> Path:
     with open(partial, "wb") as out:
         with subprocess.Popen(encoder, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as video:
             assert video.stdout is not None
-            while out.tell() < SHARES["H.264"] and (data := video.stdout.read(1 << 20)):
+            while out.tell() < shares["H.264"] and (data := video.stdout.read(1 << 20)):
                 out.write(data)
             video.kill()
-        if out.tell() < SHARES["H.264"]:
+        if out.tell() < shares["H.264"]:
             raise RuntimeError("FFmpeg produced less video than the input needs")
-        end, at = out.tell() + SHARES["audit log"], 1_790_000_000_000
+        end, at = out.tell() + shares["audit log"], 1_790_000_000_000
         while out.tell() < end:
             out.write(b"".join(_event(draw, at := at + draw.randrange(500, 4000)) for _ in range(1000)))
-        for _ in range(SHARES["incompressible"] // 10_000_000):
+        for _ in range(shares["incompressible"] // 10_000_000):
             out.write(draw.randbytes(10_000_000))
     os.rename(partial, whole)
     return whole
@@ -66,11 +65,11 @@ def _event(draw: random.Random, at: int) -> bytes:
             return line("clipboard", Millis(at), selection="CLIPBOARD", pid=draw.randrange(300, 32000))
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the measurements."""
+def main(folder: Path, rounds: int, *, shares: dict[str, int] = SHARES) -> None:
+    """Run the benchmark and print its results."""
     if missing := [name for name in PEERS if shutil.which(name) is None]:
         raise SystemExit(f"{', '.join(missing)} not installed: apt-get install {PACKAGES}")
-    whole = make_input(folder)
+    whole = make_input(folder, shares)
     size = whole.stat().st_size
     key = folder / "age.key"
     if not key.exists():
@@ -100,12 +99,12 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
                 costs[name].append(cost)
                 print(f"    round {number}  {name:<14} {cost.wall:6.2f} s  {cost.cpu:6.2f} CPU-s", flush=True)
     shutil.rmtree(out, ignore_errors=True)
-    return _report(costs, size)
+    _report(costs, size, shares)
 
 
-def _report(costs: dict[str, list[Cost]], size: int) -> dict[str, object]:
+def _report(costs: dict[str, list[Cost]], size: int, shares: dict[str, int]) -> None:
     print(
-        f"  {size / 1e9:.2f} GB: {', '.join(f'{share / 1e9:.2f} GB {name}' for name, share in SHARES.items())}; "
+        f"  {size / 1e9:.2f} GB: {', '.join(f'{share / 1e9:.2f} GB {name}' for name, share in shares.items())}; "
         "key vault open"
     )
     rows = [("", "MB/s", "CPU-s/GB", "peak MB", "CPU relative to lucid", "lucid's relative throughput")]
@@ -124,13 +123,3 @@ def _report(costs: dict[str, list[Cost]], size: int) -> dict[str, object]:
             )
         )
     table(rows)
-    figures = {
-        name: {
-            "mb_per_s": statistics.median(size / cost.wall / 1e6 for cost in runs),
-            "cpu_s_per_gb": statistics.median(cost.cpu / (size / 1e9) for cost in runs),
-            "peak_mb": max(cost.rss_mb for cost in runs),
-        }
-        for name, runs in costs.items()
-    }
-    print(json.dumps(figures))
-    return dict(figures)

@@ -34,6 +34,7 @@ from node.sessions.records import sessions
 from node.wallet.passphrases import unlock
 from pipeline.child import child
 from tests.bench.measure import cpu_of, run, table
+from tests.bench.office_work import ACTIVITIES, BRIEF_ACTIVITIES
 from tests.bench.search_scenes import (
     TERMINALS,
     known_lines,
@@ -45,13 +46,13 @@ from tests.bench.search_scenes import (
 from tests.bench.sessions import fill
 from tests.system.homes import poll_until, typed_here
 
-SESSIONS: Final = 10_000
-HOURS: Final = 1_000
+SESSIONS_PER_HOUR: Final = 10
 TEXTS: Final = 200
 """The number of different texts, which the sessions use in turn."""
 AFTER_CHANGE: Final = "the first search after a session has changed"
 RARE: Final = "ssh db7.example.org; open INV-2031-004711"
 """A line that only the oldest session has, so that a search must consider all others."""
+SMALLEST: Final = {"lines": 4, "durations": BRIEF_ACTIVITIES, "session_count": 10}
 
 
 def _new_home(path: Path) -> Home:
@@ -79,17 +80,19 @@ def _share_found(home: Home, lines: Sequence[str]) -> list[str]:
     return [str(len(matches)), f"{statistics.mean(matches):.1%}"]
 
 
-async def _record_scenes(folder: Path) -> dict[str, tuple[Home, list[str]]]:
+async def _record_scenes(folder: Path, lines: int) -> dict[str, tuple[Home, list[str]]]:
     recorders = {name: partial(record_terminal, options=options) for name, options in TERMINALS.items()}
     recorders["Chromium, 16 px light and 13 px dark"] = record_browser
-    scenes = {name: (_new_home(folder / str(seed)), known_lines(seed)) for seed, name in enumerate(recorders)}
+    scenes = {name: (_new_home(folder / str(seed)), known_lines(seed)[:lines]) for seed, name in enumerate(recorders)}
     async with trio.open_nursery() as nursery:
         for name, record in recorders.items():
             nursery.start_soon(record, *scenes[name])
     return scenes
 
 
-def _synthetic_texts(rng: random.Random, vocabulary: Sequence[str], characters: int) -> list[list[SearchEntry]]:
+def _synthetic_texts(
+    rng: random.Random, vocabulary: Sequence[str], characters: int, texts: int
+) -> list[list[SearchEntry]]:
     """Return the entries of each text. Words follow Zipf's law, and one in ten is a random number."""
     weights = [*accumulate(1 / rank for rank in range(1, len(vocabulary) + 1))]
 
@@ -100,11 +103,11 @@ def _synthetic_texts(rng: random.Random, vocabulary: Sequence[str], characters: 
         return SearchEntry(ms, "screen", "\n".join(lines))
 
     count = characters // len(screen(0).text)
-    return [[screen(4000 * number) for number in range(count)] for _ in range(TEXTS)]
+    return [[screen(4000 * number) for number in range(count)] for _ in range(texts)]
 
 
-async def _fill_index(home: Home, texts: Sequence[list[SearchEntry]]) -> None:
-    await fill(home, SESSIONS)
+async def _fill_index(home: Home, texts: Sequence[list[SearchEntry]], session_count: int) -> None:
+    await fill(home, session_count)
     secrets = unlock(home, None)
     with open_for_reading(home.records) as reader:
         listed = sessions(reader)
@@ -125,7 +128,7 @@ async def _fill_index(home: Home, texts: Sequence[list[SearchEntry]]) -> None:
         await annotations.edit(*(label(number, session) for number, session in enumerate(listed)))
 
 
-async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]]) -> list[list[str]]:
+async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]], session_count: int) -> list[list[str]]:
     """Return the daemon's mean CPU time for each group of queries, and its memory afterwards."""
     rows = []
     async with child(lucid_command(home, "run", "--standalone"), ending=signal.SIGTERM) as daemon:
@@ -141,7 +144,7 @@ async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]]) -> li
             for query in group:
                 search = partial(ask, home.path, SEARCH, SearchArguments(query=query, content=True))
                 results = await trio.to_thread.run_sync(search)
-                assert results["index"]["indexed"] == SESSIONS
+                assert results["index"]["indexed"] == session_count
             took = (cpu_of(daemon.pid) - before) / len(group)
             rows.append([name, f"{1000 * took:.0f}", str(len(results["sessions"]))])
         return [*rows, ["additional memory, MB", f"{after_mb - before_mb:.0f}", ""]]
@@ -151,14 +154,14 @@ def _resident_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]) / 1000
 
 
-def measure_searches(folder: Path, characters_per_hour: int) -> list[list[str]]:
+def measure_searches(folder: Path, characters_per_hour: int, session_count: int) -> list[list[str]]:
     """Build the large index, and return the table of search times."""
     rng = random.Random(37)
     letters = "eeeeeetttttaaaaooooiiiinnnnsssshhhrrrddllccuummwffggyppbvk"
     vocabulary = ["".join(rng.choices(letters, k=rng.randint(2, 10))) for _ in range(100_000)]
-    texts = _synthetic_texts(rng, vocabulary, characters_per_hour * HOURS // SESSIONS)
+    texts = _synthetic_texts(rng, vocabulary, characters_per_hour // SESSIONS_PER_HOUR, min(TEXTS, session_count))
     home = _new_home(folder / "many")
-    trio.run(_fill_index, home, texts)
+    trio.run(_fill_index, home, texts, session_count)
     queries = {
         "the first search after a start": ["db7.example.org"],
         "a host name or invoice number in the oldest session": ["db7.example.org", "INV-2031-004711"] * 2,
@@ -170,33 +173,38 @@ def measure_searches(folder: Path, characters_per_hour: int) -> list[list[str]]:
         "a random number of six digits": [str(rng.randrange(10**5, 10**6)) for _ in range(10)],
         AFTER_CHANGE: ["db7.example.org"],
     }
-    rows = trio.run(_time_searches, home, queries)
+    rows = trio.run(_time_searches, home, queries, session_count)
     stored = sum(file.stat().st_size for file in home.search.path.rglob("*") if file.is_file())
-    head = [f"{HOURS} hours in {SESSIONS} sessions", "CPU, ms", "sessions found by the last query"]
+    head = [
+        f"{session_count // SESSIONS_PER_HOUR} hours in {session_count} sessions",
+        "CPU, ms",
+        "sessions found by the last query",
+    ]
     return [head, *rows, ["size on disk, MB", f"{stored / 1e6:.0f}", ""]]
 
 
-def measure_indexing(folder: Path) -> tuple[list[list[str]], int]:
+def measure_indexing(folder: Path, durations: dict[str, int]) -> tuple[list[list[str]], int]:
     """Return the table of the cost of indexing office work, and its characters per hour."""
     office = _new_home(folder / "office")
-    seconds = record_office(office)
+    seconds = record_office(office, durations)
     cpu, entries = _index(office)
     characters = round(sum(len(entry.text) for entry in entries) * 3600 / seconds)
     head = [f"office work, scaled from {seconds:.0f} s", "CPU-minutes per hour", "characters per hour"]
     return [head, ["indexing", f"{cpu * 60 / seconds:.1f}", f"{characters:,}"]], characters
 
 
-def measure_words(folder: Path) -> list[list[str]]:
+def measure_words(folder: Path, lines: int) -> list[list[str]]:
     """Return the table of the words that are found in real recordings."""
-    scenes = trio.run(_record_scenes, folder)
+    scenes = trio.run(_record_scenes, folder, lines)
     return [["visible for 10 s", "words", "found"], *([name, *_share_found(*scene)] for name, scene in scenes.items())]
 
 
-def main(folder: Path, _rounds: int) -> dict[str, list[list[str]]]:
-    """Run the benchmark, print its tables and return them."""
+def main(
+    folder: Path, _rounds: int, *, lines: int = 60, durations: dict[str, int] = ACTIVITIES, session_count: int = 10_000
+) -> None:
+    """Run the benchmark and print its results."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
-        table(words := measure_words(Path(name)))
-        indexing, characters = measure_indexing(Path(name))
+        table(measure_words(Path(name), lines))
+        indexing, characters = measure_indexing(Path(name), durations)
         table(indexing)
-        table(searches := measure_searches(Path(name), characters))
-    return {"words": words, "indexing": indexing, "searches": searches}
+        table(measure_searches(Path(name), characters, session_count))

@@ -87,10 +87,10 @@ async def record_browser(home: Home, lines: list[str]) -> None:
             await trio.sleep(VISIBLE_S)
 
 
-def record_office(home: Home) -> float:
+def record_office(home: Home, durations: dict[str, int]) -> float:
     """Record one round of the office workload, and return its length in seconds."""
     cast = Screencast(WIDTH, HEIGHT, fps=15)
-    for _, cast.screen in Office(SEED, 15).round():
+    for _, cast.screen in Office(SEED, 15).round(durations):
         cast.step()
     subprocess.run(lucid_command(home, "record", "--input", "-"), input=cast.mp4(), capture_output=True, check=True)
     return cast.at / 1000

@@ -46,6 +46,7 @@ IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
 """The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
 REMOTES: Final = (LUCID, RELEASE, *PEERS, NOVNC)
+SMALLEST: Final = {"rtts": (300,)}
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,8 +31,8 @@ from tests.bench.measure import spread, table
 
 BYTES: Final = 16 << 20
 """The maximum chunk size."""
-HOLDERS: Final = 4
 LIMITS: Final = TorLimits(dial_s=60, slow_s=5)
+SMALLEST: Final = {"nodes": 2, "size": 1 << 20}
 
 
 class _Holder:
@@ -48,20 +48,20 @@ class _Holder:
             await trio.lowlevel.checkpoint()
             return self._replica[offset : offset + most]
 
-        await serve(stream, lambda _peer, _chunk, _root: Readable(BYTES, read))
+        await serve(stream, lambda _peer, _chunk, _root: Readable(len(self._replica), read))
 
     @property
     def source(self) -> Source:
-        what = Replica(Digest(bytes(32)), self._root, BYTES)
+        what = Replica(Digest(bytes(32)), self._root, len(self._replica))
         return Source(self.node, what, lambda data, at: encode(data, self._key, at))
 
 
-async def _rounds(folder: Path, rounds: int) -> dict[int, list[float]]:
-    sealed = os.urandom(BYTES)
-    holders = [_Holder(number, sealed) for number in range(1, 1 + HOLDERS)]
+async def _rounds(folder: Path, rounds: int, nodes: int, size: int) -> dict[int, list[float]]:
+    sealed = os.urandom(size)
+    holders = [_Holder(number, sealed) for number in range(1, 1 + nodes)]
     asker = KeyPair.from_seed(bytes([99]) * 32)
     where = dict[NodeId, tuple[bytes, ...]]()
-    rates: dict[int, list[float]] = {count: [] for count in range(1, 1 + HOLDERS)}
+    rates: dict[int, list[float]] = {count: [] for count in range(1, 1 + nodes)}
     async with AsyncExitStack() as stack:
         net = await stack.enter_async_context(tor_network(folder / "net"))
         nursery = await stack.enter_async_context(trio.open_nursery())
@@ -83,19 +83,19 @@ async def _rounds(folder: Path, rounds: int) -> dict[int, list[float]]:
         for number in range(1 + rounds):  # the first round is a warm-up
             for count in random.sample(sorted(rates), len(rates)):
                 began = trio.current_time()
-                whole = await gather(swarms[0], BYTES, [one.source for one in random.sample(holders, count)], count)
+                whole = await gather(swarms[0], size, [one.source for one in random.sample(holders, count)], count)
                 if bytes(whole or b"") != sealed:
                     raise RuntimeError("the received data differs from the sent data")
                 if number:
-                    rates[count].append(BYTES / (1 << 20) / (trio.current_time() - began))
+                    rates[count].append(size / (1 << 20) / (trio.current_time() - began))
         nursery.cancel_scope.cancel()
     return rates
 
 
-def main(_: Path, rounds: int) -> None:
+def main(_: Path, rounds: int, *, nodes: int = 4, size: int = BYTES) -> None:
     """Print the MiB/s for each number of storage nodes, and the speed-up over one node."""
     with tempfile.TemporaryDirectory(prefix="ts") as folder:  # short, because socket paths are limited to 107 bytes
-        rates = trio.run(_rounds, Path(folder), rounds)
+        rates = trio.run(_rounds, Path(folder), rounds, nodes, size)
     alone = rates[1]
     rows = [
         (str(count), spread(seen), spread([one / base for one, base in zip(seen, alone, strict=True)]))

@@ -25,46 +25,49 @@ from node.sessions.summaries import Summary
 from node.store.chunks.fanout import SETTLED_NS
 from tests.bench.measure import table
 
-SESSIONS, CHUNKS_EACH = 100_000, 10
+CHUNKS_EACH = 10
 LINKS_PER_FILE = 50_000
 SEED = bytes(32)
+SMALLEST = {"session_count": 20}
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print its table and return the measurements."""
+def main(folder: Path, rounds: int, *, session_count: int = 100_000) -> None:
+    """Run the benchmark and print its results."""
     out = folder / "tier"
     shutil.rmtree(out, ignore_errors=True)
     (out / "destination").mkdir(parents=True)
     try:
-        figures = trio.run(_measure, out, rounds)
+        figures = trio.run(_measure, out, rounds, session_count)
     finally:
         shutil.rmtree(out)
     header = ["chunks", "first round, CPU-s", "after a restart, CPU-s", "idle, CPU-ms", "peak after a restart, MB"]
     table([header, *([name, *(f"{value:.1f}" for value in values)] for name, values in figures.items())])
-    return dict(figures)
 
 
 def _files(session: int) -> tuple[Digest, ...]:
     return tuple(Digest(blake3(b"%d %d" % (session, index)).digest()) for index in range(CHUNKS_EACH))
 
 
-def _names() -> Iterator[str]:
-    return (file.hex() for session in range(SESSIONS) for file in _files(session))
+def _names(session_count: int) -> Iterator[str]:
+    return (file.hex() for session in range(session_count) for file in _files(session))
 
 
-async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
+async def _measure(out: Path, rounds: int, session_count: int) -> dict[str, list[float]]:
     home = Home(out / "home")
     home.create({"store_chunks_to": str(out / "destination")})
     TierRegistration(offload_settings(home), SEED, chunks_of(home)).register()
     for number in range(256):
         (home.chunks / f"{number:02x}").mkdir(parents=True)
-    for number, name in enumerate(_names()):
+    for number, name in enumerate(_names(session_count)):
         if number % LINKS_PER_FILE == 0:
             (source := out / f"note-{number}").write_text("1 chunks/name\n")
         os.link(source, f"{home.chunks}/{name[:2]}/{name}")
     async with open_store(home) as store:
-        for start in range(0, SESSIONS, 5_000):
-            sessions = [(SessionId(n.to_bytes(32, "big")), Millis(n), _files(n)) for n in range(start, start + 5_000)]
+        for start in range(0, session_count, 5_000):
+            sessions = [
+                (SessionId(n.to_bytes(32, "big")), Millis(n), _files(n))
+                for n in range(start, min(start + 5_000, session_count))
+            ]
             root = Digest(bytes(32))
             await store.commit([Summary(one, at, True, files, at, root=root).row() for one, at, files in sessions])
 

@@ -67,10 +67,9 @@ def figures(path: Path) -> Iterator[Figure]:
     stage.box.close()
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Print the comparison, and return the sandbox's costs, which are deterministic."""
+def main(folder: Path, rounds: int) -> None:
+    """Run the benchmark and print its results."""
     with TemporaryDirectory(dir=folder) as made:
         rows = [*figures(Path(made) / "blocks")]
-        paying = tronpay.main(Path(made), rounds)
+        tronpay.main(Path(made), rounds)
     table([("", "sandbox", "mainnet"), *((one.work, f"{one.sandbox:,}", f"{one.mainnet:,}") for one in rows)])
-    return {one.work: one.sandbox for one in rows} | paying

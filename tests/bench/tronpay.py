@@ -64,11 +64,10 @@ async def _measured(folder: Path, rounds: int) -> dict[str, list[float]]:
     return {"lucid": ours, "tronweb": theirs}
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark and print its table."""
+def main(folder: Path, rounds: int) -> None:
+    """Run the benchmark and print its results."""
     measured = trio.run(_measured, folder, max(20, rounds))
     rows = [
         (name, *(f"{one:.0f}" for one in (min(ms), statistics.median(ms), max(ms)))) for name, ms in measured.items()
     ]
     table([("time to broadcast a payment, ms", "minimum", "median", "maximum"), *rows])
-    return {f"payment_{name}_ms": round(statistics.median(ms), 1) for name, ms in measured.items()}

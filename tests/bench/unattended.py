@@ -97,17 +97,17 @@ async def _sign_in(browser: TorBrowser, home: Home, added: AddedDevice) -> SignI
     return SignInTimes(round(first - submitted, 2), round(terminal - submitted, 2))
 
 
-async def _waiting_cost(pid: int) -> tuple[float, float]:
+async def _waiting_cost(pid: int, seconds: int) -> tuple[float, float]:
     """Return a process's share of a core in percent, and its resident memory in MB."""
     before = cpu_of(pid)
-    await trio.sleep(WAITING_S)
+    await trio.sleep(seconds)
     status = await trio.Path(f"/proc/{pid}/status").read_text()
     resident = 1024 * int(status.partition("VmRSS:")[2].split()[0])
-    return round(100 * (cpu_of(pid) - before) / WAITING_S, 3), round(resident / 1e6, 1)
+    return round(100 * (cpu_of(pid) - before) / seconds, 3), round(resident / 1e6, 1)
 
 
 async def measure_access(
-    folder: Path, torrc: str, browser: TorBrowser, rounds: int, added_ms: int, round_trip_ms: int
+    folder: Path, torrc: str, browser: TorBrowser, rounds: int, added_ms: int, round_trip_ms: int, waiting_s: int
 ) -> AccessRow:
     """Run `access serve` in a new data directory, sign in twice with each of `rounds` devices, and let it wait."""
     home, passphrase = Home(folder / "machine"), folder / "machine-passphrase"
@@ -130,7 +130,7 @@ async def measure_access(
             started.append(await _sign_in(browser, home, added))
             running.append(await _sign_in(browser, home, added))
             await trio.to_thread.run_sync(revoke_device, home, "laptop")
-        cost = await _waiting_cost(listener.pid)
+        cost = await _waiting_cost(listener.pid, waiting_s)
     return AccessRow("unattended access", added_ms, round_trip_ms, started, running, *cost)
 
 

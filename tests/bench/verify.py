@@ -2,7 +2,6 @@
 
 import json
 import os
-import statistics
 import subprocess
 import sys
 import time
@@ -17,9 +16,11 @@ from tests.bench import seal
 from tests.bench.measure import run, spread
 from tests.pipeline import excerpts
 
+SMALLEST = seal.SMALLEST
 
-def excerpt_cost(rounds: int) -> float:
-    """Print and return the CPU time to check two minutes at 4 Mbit/s and 25 fps, with sound and an audit trail."""
+
+def excerpt_cost(rounds: int) -> None:
+    """Print the CPU time to check two minutes at 4 Mbit/s and 25 fps, with sound and an audit trail."""
     video, audio, trail = [], [], []
     for number, at in enumerate(range(0, 175_000, 40), 1):
         frame = boxes.frame(number, at, os.urandom(20_000), key=not at % 30_000)
@@ -38,12 +39,11 @@ def excerpt_cost(rounds: int) -> float:
         assert open_excerpt(sealed, excerpts.SECRET).spans(Stream.VIDEO) == ((30_000, 150_000),)
         cpus.append(time.process_time() - began)
     print(f"  an excerpt of two minutes, {len(file) / 1e6:.0f} MB, beyond records and passphrase: {spread(cpus)} CPU-s")
-    return statistics.median(cpus)
 
 
-def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Run the benchmark, print the results and return the medians."""
-    whole = seal.make_input(folder)
+def main(folder: Path, rounds: int, *, shares: dict[str, int] = seal.SHARES) -> None:
+    """Run the benchmark and print its results."""
+    whole = seal.make_input(folder, shares)
     home = folder / "verify-home"
     lucid = [sys.executable, "-m", "node", "--home", str(home), "--json"]
     if not home.exists():
@@ -64,8 +64,4 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             starts.append(start.wall)
     print(f"  verify, {large['bytes_out'] / 1e9:.2f} GB sealed, warm: {spread(speeds)} GB/s, {spread(cpus)} CPU-s/GB")
     print(f"  verify of a 0.1 MB session from start to end: {spread(starts)} s")
-    return {
-        "gb_per_s": statistics.median(speeds),
-        "start_s": statistics.median(starts),
-        "excerpt_cpu_s": excerpt_cost(rounds),
-    }
+    excerpt_cost(rounds)
