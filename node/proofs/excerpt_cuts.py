@@ -91,8 +91,9 @@ class StreamCuts:
         points = [*self._points(since - reach, until + reach)]
         starts = [point.at for point in points if point.kind is _Kind.START]
         ends = [point.at for point in points if point.kind is _Kind.END]
-        for start in sorted(starts, key=lambda at: (at > since, abs(at - since))):
-            end = min((at for at in ends if at >= max(until, start + until - since)), default=self._manifest.ended)
+        on_time = since + 999  # the player shows whole seconds
+        for start in sorted(starts, key=lambda at: (at > on_time, abs(at - since))):
+            end = min((at for at in ends if at >= until + max(0, start - on_time)), default=self._manifest.ended)
             if self.ranges(start, end):
                 return start, end
         return None

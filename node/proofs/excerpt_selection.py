@@ -11,6 +11,8 @@ from node.request_fields import check_type
 from node.sessions.export.coverage import Span, subtract
 
 _OPEN_END: Final = 10**12
+_SHORTEST_MS: Final = 1_000
+"""A shorter span is a slip, or seconds given as milliseconds, which would disclose what was to be withheld."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +29,8 @@ class ExcerptSelection:
             check_type(name, spans, tuple)
             if not all(map(_is_span, spans)):
                 raise UsageError(
-                    f"{name} must list spans in whole milliseconds, each with its start first: write ((0, 90_000),)",
+                    f"{name} must list spans in whole milliseconds, each with its start first and at least a second "
+                    "long: write ((0, 90_000),)",
                     ErrorId.INVALID_FIELD,
                     field=name,
                 )
@@ -49,14 +52,21 @@ class ExcerptSelection:
         return chosen
 
 
+def split_spans(text: str) -> list[str]:
+    """Split a list of spans at its commas and semicolons."""
+    return [written.strip() for written in re.split("[,;]", text) if written.strip()]
+
+
 def parse_span(text: str) -> Span:
     """Parse a span such as 10:00-12:00, 10m to 12m or 55:00-end. Raises InvalidValueError."""
-    times = re.split(r"\s*(?:[-–—]|\.\.|\bto\b)\s*", value_parsers.line(text).lower())
+    times = re.split(r"\s*(?:[-–—]|\.\.|\b(?:to|bis)\b)\s*", value_parsers.line(text).lower())
     if len(times) != 2 or not all(times):
         raise value_parsers.InvalidValueError(f"{text!r} is not a span: write 10:00-12:00 or 55:00-end")
     start, end = map(_position, times)
     if start >= end:
         raise value_parsers.InvalidValueError(f"{text!r} does not end after it starts: write the earlier time first")
+    if end - start < _SHORTEST_MS:
+        raise value_parsers.InvalidValueError(f"{text!r} is shorter than a second: choose a longer span")
     return start, end
 
 
@@ -73,6 +83,6 @@ def _position(text: str) -> int:
 def _is_span(span: object) -> bool:
     match span:
         case (int(start), int(end)):
-            return 0 <= start < end
+            return 0 <= start <= end - _SHORTEST_MS
         case _:
             return False

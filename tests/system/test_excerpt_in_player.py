@@ -43,6 +43,7 @@ async def check_preview(page):
     await until(page, "document.readyState === 'complete' && $('video').readyState")
     await page.press("#timeline .present", across=80 / 180)
     await until(page, "!$('video').seeking && Math.round($('video').currentTime) === 30")
+    await page.says("Position: 1:30 / 3:00")
     await page.press("#video")
     await until(page, "$('video').currentTime > 30.5 && document.querySelector('.blurred').hidden")
     assert await page.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []

@@ -223,7 +223,11 @@ def define_open(parser: CommandParser) -> None:
         ],
     )
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--no-browser", action="store_true", help="print the one-time link instead of opening it")
+    choice.add_argument(
+        "--no-browser",
+        action="store_true",
+        help="print the one-time link instead of opening it; unless the node is running, wait until it is used",
+    )
     choice.add_argument(
         "--share", action="store_true", help="share this desktop instead, and put the link on the clipboard"
     )

@@ -12,9 +12,9 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.console import Console, shell_word, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
-from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
 from node.proofs.export import ExportRequest, ExportResult, export, is_page_name, preview_excerpt
-from node.sessions.export.coverage import format_spans
+from node.sessions.export.coverage import Span, format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
 from pipeline.stream import Stream
@@ -47,7 +47,7 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
     excerpt = None
     if args.include or args.withhold:
-        excerpt = ExcerptSelection(tuple(map(parse_span, args.include)), tuple(map(parse_span, args.withhold)))
+        excerpt = ExcerptSelection(_parse_spans(*args.include), _parse_spans(*args.withhold))
     elif args.dry_run:
         raise UsageError("--dry-run previews an excerpt: add --include or --withhold")
     has_passphrase = (args.playable or excerpt is not None) and not args.to
@@ -70,9 +70,14 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
     )
 
 
+def _parse_spans(*options: str) -> tuple[Span, ...]:
+    """Parse the values of a repeated option. An empty one is refused, because it would select everything."""
+    return tuple(parse_span(written) for text in options for written in split_spans(text) or [text])
+
+
 def _span(text: str) -> str:
     """Check a span, and keep it as it was typed for the administrative log."""
-    parse_span(text)
+    _parse_spans(text)
     return text
 
 

@@ -1,6 +1,5 @@
 """The preview and the download of an excerpt. No route here can fall back to the whole recording."""
 
-import re
 from collections.abc import Mapping
 from typing import Annotated, Final
 from urllib.parse import quote, urlencode
@@ -14,7 +13,7 @@ from node.home.data_directory import Home
 from node.proofs.bundles import prepare_bundle
 from node.proofs.excerpt_export import build_excerpt
 from node.proofs.excerpt_plan import LIMIT_TEXTS
-from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
 from node.sessions.export.coverage import Span, format_spans
 from node.sessions.export.file_names import export_name
 from node.sessions.read_home import closed_session, open_for_reading
@@ -49,12 +48,14 @@ def _preview_page(request: Request, sent: Mapping[str, str]) -> str:
 
 def _parse_spans(field: str, text: str) -> tuple[Span, ...]:
     spans = []
-    for written in filter(str.strip, re.split("[,;]", text)):
+    for written in split_spans(text):
         try:
-            spans.append(parse_span(written.strip()))
+            spans.append(parse_span(written))
         except InvalidValueError:
-            complaint = translatable("“{span}” is not a span. Write its start and then its end, as in 10:00-12:00.")
-            raise field_error(field, complaint, span=written.strip()) from None
+            complaint = translatable(
+                "“{span}” is not a span of a second or more. Write start and end, as in 10:00-12:00."
+            )
+            raise field_error(field, complaint, span=written) from None
     return tuple(spans)
 
 

@@ -26,7 +26,7 @@ export function excerptItems(excerpt) {
     const shown = `${label("streamNames")[stream]}: ${formatSpans(excerpt.spans[stream]) || label("nothingShown")}.`
     return withheld.length ? ["open", `${shown} ${label("withheld", withheld.join(", "))}.`] : ["good", shown]
   })
-  return [["good", label("excerptUnchanged")], ...streams]
+  return [["good", label("excerptUnchanged")], ...streams, ["plain", label("quietTrail")]]
 }
 
 /** Lists the date and time of each span of the picture. */

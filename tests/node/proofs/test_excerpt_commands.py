@@ -103,6 +103,7 @@ def test_mistakes_and_failed_checks_write_nothing(made, typed, monkeypatch):
         "--withhold 1:30-2:00": "ends at 1:00",
         "--withhold 0-end": "everything is withheld",
         "--include 0-0:20 --include 0:41-0:49": "nearest usable span is 0:40-0:50",
+        "--withhold 0-0:30,0:30-end": "everything is withheld",
         "--include 0-end --with-chunks": "omit --with-chunks",
         "--include 0-end --page --remarks": "--remarks",
         "--dry-run": "add --include",

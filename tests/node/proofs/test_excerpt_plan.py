@@ -99,7 +99,7 @@ def leaks(made, plan, include, withhold):
 def random_spans(rng, count, longest_s):
     step = rng.choice((1, 500, 10_000))  # the coarser ones hit frames and cut points exactly
     starts = [rng.randrange(0, 1000 * SECONDS, step) for _ in range(count)]
-    return tuple((start, start + rng.randrange(step, 1000 * longest_s, step)) for start in starts)
+    return tuple((start, start + rng.randrange(max(step, 1000), 1000 * longest_s, step)) for start in starts)
 
 
 @pytest.mark.parametrize("cut_points", [True, False])
@@ -177,9 +177,14 @@ def test_span_that_rounds_to_nothing_names_a_usable_one(cut_points):
     made = random_recording(0, cut_points)
     for start in range(1_100, 1000 * SECONDS, 18_500):
         with pytest.raises(UsageError) as refusal:
-            planned(made, ((start, start + 300),))
+            planned(made, ((start, start + 1000),))
         assert refusal.value.error_id is ErrorId.EXCERPT_TOO_SHORT
         assert planned(made, (parse_span("{start}-{end}".format_map(refusal.value.error_values)),)).size
+
+
+def test_suggested_span_starts_in_the_chosen_second_if_it_can():
+    with pytest.raises(UsageError, match="span is 0:30-0:40"):
+        planned(record_desktop(seconds=55), ((29_600, 39_600),))
 
 
 def test_unsigned_end_of_a_crashed_recording_is_left_out():
@@ -194,18 +199,20 @@ def test_unsigned_end_of_a_crashed_recording_is_left_out():
         planned(retold(made, heads=[replace(head, tails=()) for head in made.heads], ended=made.manifest.ended))
 
 
-@pytest.mark.parametrize("text", ["0:00-1:30", "0-90s", " start to 1m30s ", "0:00:00 – 1:30.0", "0s..1.5 min"])
+@pytest.mark.parametrize(
+    "text", ["0:00-1:30", "0-90s", " start to 1m30s ", "0:00:00 – 1:30.0", "0s..1.5 min", "0:00 bis 1:30"]
+)
 def test_spellings_of_a_span(text):
     assert parse_span(text) == (0, 90_000)
 
 
-@pytest.mark.parametrize("text", ["", "1:30", "10-12", "6.40-7.10", "2:00-1:00", "1:00-1:00", "1:00-", "1:70-2:00"])
+@pytest.mark.parametrize("text", ["", "1:30", "10-12", "6.40-7.10", "2:00-1:00", "1:00-1:00.5", "1:00-", "1:70-2:00"])
 def test_mistyped_span_is_refused(text):
     with pytest.raises(InvalidValueError):
         parse_span(text)
 
 
-@pytest.mark.parametrize("spans", [(1, 2), ((2, 1),), ((-1, 5),), ((1.5, 3),), "1:00-2:00", None])
+@pytest.mark.parametrize("spans", [(1, 2), ((2, 1),), ((-1, 5000),), ((1.5, 3000),), ((78, 105),), "1:00-2:00", None])
 def test_malformed_selection_is_refused(spans):
     with pytest.raises(UsageError, match="withhold"):
         ExcerptSelection(withhold=spans)
