@@ -140,6 +140,19 @@ async def test_network_with_release_0_4_0_is_joined_by_replay_in_both_directions
         epoch = (await homes.until(number, bool))[-1]["hour"]
         await homes.until(number, lambda status: status["chain"]["final_hour"] > epoch)
 
+    async def export_final_recording(number):
+        source, bundle = network.folder / "input", f"{network.folder}/{number}.tar"
+        source.write_bytes(bytes(10_000))
+        await run(number, "record", "--input", str(source))
+
+        async def is_final():
+            await finalise(number)
+            return (await run(number, "verify", "last"))["anchored"] == "final"
+
+        await awaited("final anchor", is_final, 600)
+        await run(number, "export", "last", "--anchored", "--out", bundle)
+        return bundle
+
     for number in range(4):
         await run(number, "init", "--insecure-plaintext-keys", "--quota-gb", "1")
         chain = "" if number in homes.programs else "[chain]\nreplay_max = 10\n"
@@ -166,4 +179,10 @@ async def test_network_with_release_0_4_0_is_joined_by_replay_in_both_directions
             async with homes.daemon(3):
                 for number in (3, 2, 0):
                     await finalise(number)
+            of_release, of_checkout = [await export_final_recording(number) for number in (0, 2)]
+            finality = (await homes.until(2, bool))[-1]["chain"]["finality"]
+            assert (finality["rules"], finality["quorum"]) == (3, 2)
+    for auditor, bundle in ((1, of_checkout), (4, of_release)):  # neither has the blocks with the anchor
+        verdict = await run(auditor, "verify", bundle, "--network", file)
+        assert (verdict["valid"], verdict["anchored"]) == (True, "final")
     assert not any("part.failed" in network.log(number) for number in range(4))

@@ -1,9 +1,11 @@
-"""The Debian package on a minimal Debian: lintian, the README's first steps, an upgrade from 0.3.0, and removal.
+"""The Debian package: lintian, the README's first steps, upgrades from earlier releases, and removal.
 
-These tests download Debian's packages and the wheels, and need root for their chroot.
+These tests download Debian's packages and the wheels, and need root for their chroot or systemd container.
 """
 
+import json
 import os
+import random
 import re
 import shutil
 import signal
@@ -14,15 +16,25 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.appliance.firewall import NFT
+from node.files.failures import load_failures
 from node.home.data_directory import Home
+from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.testbed.drill import _OVER_USR, MINOR
+from node.updates.build import version_of
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.node.tor.conftest import private_tor
+from tests.system.booted import USER
+from tests.system.homes import Homes, poll_until, typed
 from tests.system.indicator import indicator
+from tests.system.link_guest import LIVE
 from tests.system.manual import ROOT
+from tests.system.test_desktop_sessions import LOGIND
+from tests.system.test_unattended_boot import AS_OWNER, HOME, PHRASE, server, tor_browser
 from tests.system.waiting import awaited
 
-__all__ = ["private_tor"]
+__all__ = ["private_tor", "server"]
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="installing into a chroot needs root")
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(3600), NEEDS_ROOT]
 
@@ -30,6 +42,16 @@ PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
 PACKAGES_MAX = 100
 BUILD_RELEASED = """import sys, platform; from pathlib import Path; from node.updates.debian import built
 print(built(Path.cwd(), sys.argv[1], platform.machine(), Path.cwd()))"""
+THIS_SUITE = [suite for suite, python in PYTHONS.items() if python == MINOR]
+"""The systemd container has the programs of this machine."""
+SUDO = ("env", "HOME=/home/root", f"SUDO_USER={USER}")
+DISK = "/var/lib/second-disk"
+VOLUNTEERS_MACHINE = f"""{_OVER_USR}{LOGIND}
+rm -f {NFT}  # from the overlay: the container shares the host's network, so it must not load a firewall
+cp -r /etc/systemd/system/lucid-access.service.d /etc/systemd/system/lucid-node.service.d
+mkdir {DISK} && mount -t tmpfs -o size=40g,mode=755 disk {DISK}
+install -d -m 700 -o {USER} -g {USER} {DISK}/replicas
+"""
 
 
 def run(*command, **options) -> str:
@@ -51,9 +73,9 @@ def package(suite: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return next(out.glob("*.deb"))
 
 
-def released_package(python: str, folder: Path) -> Path:
+def released_package(commit: str, python: str, folder: Path) -> Path:
     run("git", "clone", "-q", "--shared", "--no-checkout", ROOT, folder)
-    run("git", "checkout", "-q", "c0da4dcd", cwd=folder)
+    run("git", "checkout", "-q", commit, cwd=folder)
     shutil.copytree(ROOT / ".run/wheels", folder / ".run/wheels")
     return Path(run(sys.executable, "-c", BUILD_RELEASED, python, cwd=folder).strip())
 
@@ -132,12 +154,96 @@ async def test_a_user_shares_and_verifies_after_installing(suite: str, package: 
     assert debian.home.vault.exists()
 
 
-def test_an_upgrade_from_the_last_release_keeps_the_recordings(suite: str, package: Path, tmp_path: Path) -> None:
+def test_an_upgrade_from_0_3_0_keeps_the_recordings(suite: str, package: Path, tmp_path: Path) -> None:
     debian = Debian(suite, tmp_path / "root")
-    debian.install(released_package(PYTHONS[suite], tmp_path / "released"))
+    debian.install(released_package("c0da4dcd", PYTHONS[suite], tmp_path / "released"))
     debian.run("lucid-node init --insecure-plaintext-keys && echo before | lucid-node record --input -", "ann")
     assert "restart it with `lucid-node quit`" in debian.install(package)
     assert "0.3.0" not in debian.run("lucid-node --version", "ann")
     assert debian.run("lucid-node extract last --out -", "ann") == "before\n"
     debian.run("apt-get purge -y lucid-node")
     assert not (debian.root / "usr/lib/lucid-node").exists()
+
+
+@pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
+async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devices(
+    package: Path, server, private_tor, tmp_path: Path
+) -> None:
+    async def install(file):
+        shutil.copy(file, server.path("/run/lucid.deb"))
+        await server.run("dpkg", "-i", "/run/lucid.deb")
+
+    async def lucid(*words, user=AS_OWNER):
+        output = await server.run(*user, "/usr/bin/lucid-node", *words, "--passphrase-file", PHRASE, "--json")
+        return json.loads(output.splitlines()[-1])
+
+    async def node_status(condition=bool):
+        return (await poll_until(server.path(HOME), condition))[-1]
+
+    async def sign_in():
+        async def is_published():
+            await trio.sleep(2)
+            return (await lucid("access"))["published"]
+
+        await awaited("published address", is_published)
+        await guest.sign_in(device["link"], device["password"])
+        await guest.until(LIVE)
+
+    def chunk_replicas():
+        files = {file.name: file.stat() for file in server.path(DISK).rglob("*.replica")}
+        return {name: stat.st_mtime_ns for name, stat in files.items() if stat.st_size >= len(recording)}
+
+    homes, recording = Homes(tmp_path), random.Random(1).randbytes(300_000)
+    member, network = homes.path(0), f"{tmp_path}/network"
+    (tmp_path / "input").write_bytes(recording)
+    await typed(member, "init", "--insecure-plaintext-keys")
+    Home(member).torrc.write_text(private_tor.torrc)
+    for_0_4_0 = "--copies", "3", "--lease", "none"
+    await typed(member, "network", "create", "club", "--mode", "devnet", *for_0_4_0, "--out", network)
+    shutil.copy(network, server.path("/run/network"))
+    server.path("/run/network").chmod(0o644)
+
+    await server.run("sh", "-euc", VOLUNTEERS_MACHINE)
+    await install(released_package("38064ca7", MINOR, tmp_path / "released"))
+    await lucid("init", "--network", "/run/network")
+    server.path(f"{HOME}/config.toml").write_text("[store]\nreplicas_gb = 1\n")
+    await server.run(*AS_OWNER, "ln", "-sT", f"{DISK}/replicas", f"{HOME}/replicas")
+    async with homes.daemon(0), tor_browser(private_tor) as guest:
+        await homes.until(0, lambda status: status["tor"]["state"] == "up")
+        await lucid("service", "install", "--home", HOME, user=SUDO)
+        device = await lucid("access", "on", "laptop", "--home", HOME, user=SUDO)
+        before = await node_status(lambda status: status["peers"])
+        await typed(member, "record", "--input", f"{tmp_path}/input")
+        await homes.until(0, lambda status: status["sessions_replicated"] == 1)
+        replicas = chunk_replicas()
+        assert (before["release"], len(replicas)) == ("0.4.0", 1)
+        await sign_in()
+        (files,) = server.path(f"{HOME}/access.local/desktops").iterdir()
+        out = files / "home/out"
+        await guest.shell("window=old; echo saved >letter", out)
+
+        await install(package)
+        await guest.is_told("shutting down or restarting")
+        after = await node_status(lambda status: status["peers"])
+        assert (after["release"], after["node"]) == (version_of(ROOT), before["node"])
+        await node_status(lambda status: status["chain"]["final_hour"] >= after["hour"])
+        shutil.rmtree(Home(member).chunks)
+        await typed(member, "restore", "--all")
+        await typed(member, "extract", "last", "--out", f"{tmp_path}/restored")
+        assert (tmp_path / "restored").read_bytes() == recording
+        assert chunk_replicas() == replicas
+        assert (await node_status())["failures"] == {}
+        await sign_in()
+        assert await guest.shell("cat letter; echo ${window:=new}", out) == "saved\nnew\n"
+        await guest.click("#disconnect")
+        await server.sealed(2)
+
+        # The upgrade steps of the changelog. Only the new release keeps a desktop when its service restarts.
+        await lucid("access", "on", user=SUDO)
+        await lucid("access", "change", "laptop", "--owner")
+        await server.run("systemctl", "restart", "lucid-access")
+        await sign_in()
+        assert await guest.shell("echo $window", out) == "new\n"
+    await lucid("service", "install", user=SUDO)
+    await server.run("sh", "-euc", f"systemctl stop lucid-node; umount {DISK}; systemctl start lucid-node")
+    await awaited("report of the missing disk", lambda: DISK_FAILURE in load_failures(server.path(HOME)))
