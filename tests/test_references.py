@@ -100,7 +100,10 @@ def stale_references(source):
                 | ast.Call(func=ast.Attribute(attr="setattr"), args=[ast.Name(id=owner), ast.Constant(value=name), _])
             ) if owner in imported:
                 yield from filter(is_gone, [f"{imported[owner]}.{name}"])
-            case ast.Call(func=ast.Attribute(attr="setattr"), args=[ast.Constant(value=name), _]):
+            case (
+                ast.Call(func=ast.Attribute(attr="setattr"), args=[ast.Constant(value=name), _])
+                | ast.Call(func=ast.Name(id="patch"), args=[ast.Constant(value=str(name)), *_])
+            ):
                 yield from filter(is_gone, [name])
             case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name)) if name in COMMAND_RUNNERS:
                 yield from unknown_words(literals(node.args))
@@ -165,6 +168,7 @@ def test_long_tests_can_be_imported_and_find_their_fixtures():
         ("from node import cli; cli.NAME()", "main"),
         ("from node import cli; monkeypatch.setattr(cli, 'NAME', 1)", "main"),
         ("monkeypatch.setattr('node.cli.NAME', 1)", "main"),
+        ("patch('node.cli.NAME', 1)", "main"),
         ("script = f'from node.cli import NAME; print({x})'", "main"),
         ("[python, '-m', 'tests.NAME']", "wheels"),
         ("[python, '-m', 'node', 'NAME']", "status"),
