@@ -118,6 +118,7 @@ class _Layout:
         sessions, typists = dict[str, Session](), dict[str, _Typist]()
         async with AsyncExitStack() as stack:
             for name, start in self.products.items():
+                print(f"  starting {name}", file=sys.stderr, flush=True)
                 sessions[name] = await stack.enter_async_context(start())
                 self.results[name].first_picture.append(sessions[name].first_picture_s)
                 if name == THIS_IN_BROWSER:  # this version's sessions come first
