@@ -45,6 +45,8 @@ from tests.selection import (
 ROOT: Final = Path(__file__).parent.parent
 TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"
 PROGRESS_S: Final = 20
+LONG_TIMEOUT_S: Final = 1800
+"""Long tests wait for dozens of real epochs, which alone can outlast the timeout of the other tiers."""
 CORES_MAX: Final = 8
 """More workers would cost more in memory than they save."""
 PYTEST: Final = (sys.executable, "-m", "pytest")
@@ -237,7 +239,7 @@ def run_alone(tier: Tier, arguments: Sequence[str], directory: Path) -> Outcome:
 
 def run_long(arguments: Sequence[str], directory: Path) -> int:
     """Run the long tests that have yet to pass. Return 0 if all have passed afterwards, and otherwise 1."""
-    job = Job(LONG.name, LONG, LONG.marks, ["-p", "tests.long_results", *arguments])
+    job = Job(LONG.name, LONG, LONG.marks, ["-p", "tests.long_results", f"--timeout={LONG_TIMEOUT_S}", *arguments])
     code = job.start(directory).wait()
     if code:
         say("!! not every long test has passed")
