@@ -9,6 +9,7 @@ from node.overlay.consensus.agreement import TwinSeen
 from node.overlay.consensus.clocks import ClockOffset, ClockVerdict
 from node.overlay.feeds.logs import Outrun
 from node.overlay.machine import Rejected
+from node.overlay.peer import Blocked
 
 
 def subscribe(context: DaemonContext) -> None:
@@ -16,6 +17,7 @@ def subscribe(context: DaemonContext) -> None:
     log = context.log
     host = context.host
     host.on_fact(Rejected, lambda fact: log.debug("frame.rejected", peer=fact.peer, reason=fact.reason))
+    host.on_fact(Blocked, lambda fact: log.info("peer.banned", peer=fact.peer, reason="its gossip score is too low"))
     if reason := parameter_problem(context.terms.genesis):
         log.warning("chain.none", reason=reason)
     host.on_fact(ClockOffset, partial(_adjust_clock, context))

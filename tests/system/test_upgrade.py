@@ -96,14 +96,14 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     monkeypatch.setenv("PYTHONPATH", str(folder))
     released = unpack_program(folder / "release", folder)
     homes = Homes(network, programs={2: released})
-    founder, prompt, late = map(homes.path, range(3))
+    founder, member, late = map(homes.path, range(3))
 
     # Another test may be using the stored port.
     port = free_port()
     Home(founder).write_settings({"listen": f"127.0.0.1:{port}"})
     moved, upgraded = f"{folder}/moved", f"{folder}/upgraded"
     await typed(founder, "network", "revise", str(first), "--bootstrap", f"/ip4/127.0.0.1/tcp/{port}", "--out", moved)
-    for home in (founder, prompt, late):
+    for home in (founder, member, late):
         await typed(home, "network", "update", moved)
 
     async with AsyncExitStack() as until:
@@ -111,9 +111,11 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
         await homes.met(range(3))
         await homes.until(1, lambda status: status["directory"] == 3)
         ids = [(await homes.until(number, bool))[-1]["node"] for number in range(3)]
-        assert "finality.founder" in await findings(prompt)
+        assert "finality.founder" in await findings(member)
         await typed(founder, "network", "upgrade", "--yes", "--era", str(era), "--out", upgraded)
-        await typed(prompt, "network", "update", upgraded)
+        # This member updates just too late: it rejects a new block, and then reconnects.
+        await homes.until(1, lambda status: status["hour"] > era * terms.genesis.timing.era_hours)
+        await typed(member, "network", "update", upgraded)
         words = [*released, "--home", str(late), "network", "update", upgraded]
         refused = await trio.run_process(words, capture_stderr=True, check=False)
         assert (refused.returncode, b"lucid-network 1" in refused.stderr) == (USAGE, True)

@@ -3,7 +3,8 @@
     mesh < D_low → graft up to D        mesh > D_high → prune to D: the best scores, some outbound, the rest at random
     negative score → prune              fewer than D_out outbound, or fewer than D_low good peers → graft more
 
-A pruned peer must wait for the backoff. A GRAFT before then counts as one offence, or two if it comes immediately. Peer
+A pruned peer must wait for the backoff. A frame with GRAFTs before then counts as one offence, or two if it comes
+immediately. Its topics do not count separately, because a restarted peer has forgotten all of its backoffs. Peer
 exchange carries only IDs, because an address from an untrusted peer proves nothing, and the recipient looks them up.
 
 Source: gossipsub-v1.0.md, "Router State", "Heartbeat"; gossipsub-v1.1.md, "Explicit Peering…" to "Opportunistic
@@ -112,6 +113,7 @@ class Meshes:
         limits = self._limits
         state = self.peers[peer]
         refused: list[Prune] = []
+        offences = 0
         for topic in dict.fromkeys(topics):
             mesh = self.of.get(topic)
             if mesh is None or peer in mesh:
@@ -120,7 +122,7 @@ class Meshes:
             others: tuple[bytes, ...] = ()
             if until > now:
                 early = until - limits.prune_backoff_ms + limits.graft_flood_ms > now
-                self._scores.on_offence(now, peer, 2 if early else 1)
+                offences = max(offences, 2 if early else 1)
             elif not self._scores.ok(now, peer, 0.0):
                 pass  # no peer exchange for a peer with a negative score
             elif len(mesh) >= limits.degree_high and not state.dialled:
@@ -135,6 +137,8 @@ class Meshes:
                 continue
             self._back_off(topic, peer, Millis(now + limits.prune_backoff_ms))
             refused.append(Prune(topic, others, limits.prune_backoff_ms // 1000))
+        if offences:
+            self._scores.on_offence(now, peer, offences)
         return _post((peer,), Rpc(prune=tuple(refused))) if refused else []
 
     def on_prunes(self, now: Millis, peer: NodeId, prunes: Sequence[Prune]) -> list[Action]:

@@ -585,6 +585,18 @@ def test_graft_during_backoff_gets_prune_then_graylisting() -> None:
     assert answers[-900:] == [[]] * 900
 
 
+def test_peer_that_forgets_its_backoffs_in_a_restart_keeps_its_score() -> None:
+    topics, peer = tuple("abcdefgh"), node(1)
+    gossip = Gossip(ME, partial(sign, 0), random.Random(7), verify, dict.fromkeys(topics, rules), None, None, None)
+    for topic in topics:
+        gossip.on_command(START, 5, Subscribe(topic))
+    for rpc in Rpc(prune=tuple(map(Prune, topics))), Rpc(graft=topics):
+        gossip.on_peer_up(START, peer, dialled=False)
+        answer = gossip.on_frame(START, peer, encode_rpc(rpc))
+    assert frames(answer) == [(peer, Rpc(prune=tuple(Prune(topic, (), 60) for topic in topics)))]
+    assert gossip.score(START, peer) == 0
+
+
 def test_penalty_survives_reconnect_and_decays_over_time() -> None:
     rig = Rig(8)
     attacker = rig.peers[0]
