@@ -20,7 +20,7 @@ KEY_REST_S: Final = 2.0
 echo of a key by a third of a second, so it waits until guests have sent no input for KEY_REST_S.
 """
 FULL_LINK_REST_S: Final = 10.0
-"""A nearly full link needs many seconds to catch up after a keyframe. Before KEY_FRAMES, it takes this longer pause."""
+"""A nearly full link needs many seconds to catch up after a keyframe, so the pause must be this long."""
 
 
 class FrameControl(Protocol):
@@ -82,7 +82,7 @@ class Broadcast:
         self._bytes_since_input += len(frame)
         if is_key:
             self._since_key, self._key_at, self._key_bytes = 1, now, len(frame)
-        elif now - self._input_at >= KEY_REST_S and self._is_keyframe_due(now):
+        elif self._is_keyframe_due(now) and self._is_pause_long_enough(now):
             self._since_key, self._key_at = 0, now
             self._pacing.keyframe()
         return bool(epoch)
@@ -90,13 +90,13 @@ class Broadcast:
     def _is_keyframe_due(self, now: float) -> bool:
         elapsed_s = now - self._key_at
         is_in_use = self._input_at > self._key_at or self._since_key >= ACTIVE_FPS * elapsed_s
-        needs_cut_point = is_in_use and 1000 * elapsed_s >= ACTIVE_KEY_MS
-        return self._since_key >= KEY_FRAMES or (needs_cut_point and self._is_pause_long_enough(now))
+        return self._since_key >= KEY_FRAMES or (is_in_use and 1000 * elapsed_s >= ACTIVE_KEY_MS)
 
     def _is_pause_long_enough(self, now: float) -> bool:
-        """Return whether the links could have carried a keyframe beside the frames since the last input."""
+        """A short pause is enough if the links could have carried a keyframe beside that pause's frames."""
         pause_s = now - self._input_at
-        return pause_s >= FULL_LINK_REST_S or self._link_rate * pause_s >= self._bytes_since_input + self._key_bytes
+        has_room = self._link_rate * pause_s >= self._bytes_since_input + self._key_bytes
+        return pause_s >= (KEY_REST_S if has_room else FULL_LINK_REST_S)
 
     @property
     def _link_rate(self) -> float:
