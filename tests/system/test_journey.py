@@ -110,6 +110,7 @@ async def share(tab: Browser) -> None:
     await tab.send("/remote/share", label="Help with the printer")
     await sees(tab, "Send this link to your guest")
     await tab.press("header a", label="Home")
+    await awaited("home page", lambda: tab.run("return location.pathname === '/'"))  # both pages say this:
     await sees(tab, "A desktop is shared")
     await tab.press(label="Guests and controls")
     await tab.press(label="Stop sharing")
