@@ -42,7 +42,7 @@ async def player_in(kind, folder):
         (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
         await page.show(f"{where}/link/{accounts.create_link('operator')}")
         await window.click("main button")
-        await window.until("location.pathname === '/'")
+        await window.until("location.pathname === '/' && document.readyState === 'complete'")
         yield window, where + player
         nursery.cancel_scope.cancel()
 
