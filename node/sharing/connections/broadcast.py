@@ -95,7 +95,8 @@ class Broadcast:
     def _is_pause_long_enough(self, now: float) -> bool:
         """A short pause is enough if the links could have carried a keyframe beside that pause's frames."""
         pause_s = now - self._input_at
-        has_room = self._link_rate * pause_s >= self._bytes_since_input + self._key_bytes
+        sure_rate = self._link_rate / 2  # the estimate is the best of several samples, so it is often too high
+        has_room = sure_rate * pause_s >= self._bytes_since_input + self._key_bytes
         return pause_s >= (KEY_REST_S if has_room else FULL_LINK_REST_S)
 
     @property

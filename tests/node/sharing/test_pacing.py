@@ -196,7 +196,7 @@ async def test_keyframe_follows_30_seconds_of_use_once_typing_pauses(autojump_cl
     assert asked == expected
 
 
-@pytest.mark.parametrize(("link_rate", "pause_s"), [(500_000, 2), (150_000, 4.25), (125_000, 10), (0, 10)])
+@pytest.mark.parametrize(("link_rate", "pause_s"), [(500_000, 2), (300_000, 4.25), (190_000, 10), (0, 10)])
 async def test_keyframe_waits_for_a_longer_pause_on_a_fuller_link(autojump_clock, link_rate, pause_s):
     asked = []
     guest = SimpleNamespace(link_rate=link_rate, watches=False)
