@@ -39,6 +39,10 @@ def test_delay_of_a_few_seconds_loses_nothing(script, seed):
     assert scenario.play() == [], scenario.history
 
 
+def test_two_later_copies_do_not_change_what_a_waiting_paste_means(script):
+    assert Scenario(script, 26, ["reconnection"], is_ordinary=True).play() == []
+
+
 def assert_detected(violation, script, *options):
     plays = (Scenario(script, seed, *options).play() for seed in range(10))
     assert any(fault.startswith(violation) for faults in plays for fault in faults)

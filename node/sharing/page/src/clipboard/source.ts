@@ -84,7 +84,7 @@ function noteLocalCopy(): void {
       newerLocalCopies--
       preferDesktop(false)
     })
-  } else preferDesktop(false)
+  } else if (!newerLocalCopies) preferDesktop(false) // or it would overtake a paste that waits for such a report
   isCopyPossible = isReportPossible = false
 }
 
