@@ -21,7 +21,7 @@ _WORDING: Final = {
         "that the voters who confirmed it derive their voting rights from the trusted voters (handovers between: {0})"
     ),
     FinalityClaim.FINAL: (
-        "that the checkpoint of epoch {0} is final (votes: {1} of {3} in the first round, {2} of {3} in the second)"
+        "that the checkpoint of epoch {0} is final (votes: {1} of {3} in the first round, and {2} in the second)"
     ),
     FinalityClaim.HEADERS: ("that an unbroken sequence of blocks leads from slot {0} to that checkpoint (blocks: {1})"),
     FinalityClaim.TWO_THIRDS: (
