@@ -9,6 +9,7 @@ import trio
 from hypercorn.config import Config
 from hypercorn.trio import serve
 from PIL import Image
+from starlette.responses import PlainTextResponse
 
 from node.web.middleware import SecurityMiddleware
 from pipeline.sources.desktop import virtual_display
@@ -23,11 +24,22 @@ from tests.windowed import REAL_FOCUS, Window
 pytestmark = pytest.mark.system
 
 ROWS = "[...document.querySelectorAll('#events span')].map(row => row.firstChild.data.trim())"
+SLOW_DECODING = """{
+  const decode = createImageBitmap
+  window.createImageBitmap = (...all) => new Promise((resolve) => setTimeout(resolve, 3000)).then(() => decode(...all))
+}; 0"""
 
 
 @asynccontextmanager
-async def player_in(kind, folder):
+async def player_in(kind, folder, script_delay_s=0):
     """Yield a signed-in browser window that saves its downloads in the folder, and the player's address."""
+
+    async def app(scope, receive, send):
+        if scope.get("path", "").endswith("/tiles.js"):
+            await trio.sleep(script_delay_s)
+        is_overview = scope.get("path") == "/"  # it needs more than the fake daemon reports
+        await (PlainTextResponse("") if is_overview else client.app)(scope, receive, send)
+
     config = Config()
     config.bind, config.loglevel = ["127.0.0.1:0"], "WARNING"
     settings = {**REAL_FOCUS, **firefox_downloads(folder)}
@@ -39,7 +51,7 @@ async def player_in(kind, folder):
         trio.open_nursery() as nursery,
     ):
         window = Window(page, display)
-        (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
+        (where,) = await nursery.start(partial(serve, SecurityMiddleware(app), config))
         await page.show(f"{where}/link/{accounts.create_link('operator')}")
         await window.click("main button")
         await window.until("location.pathname === '/' && document.readyState === 'complete'")
@@ -104,6 +116,24 @@ async def check_saved_frame(window, folder):
     saved = await downloaded(folder, "*.png")
     card = np.s_[27 : 27 + HEIGHT, LEFT : LEFT + WIDTH]
     assert psnr(np.asarray(Image.open(saved).convert("RGB"))[card], UPPER.pixels()[card]) >= LEGIBLE_DB
+
+
+async def test_a_saved_frame_is_sharp_if_the_video_loads_before_the_script(tmp_path):
+    async with player_in("chromium", tmp_path, script_delay_s=3) as (window, player):
+        await window.page.show(f"{player}?t=3.5")
+        await reaches(window, 3.5)
+        await check_saved_frame(window, tmp_path)
+
+
+async def test_a_saved_frame_is_sharp_if_its_tiles_decode_slowly(tmp_path):
+    async with player_in("chromium", tmp_path) as (window, player):
+        await window.page.show(f"{player}?t=8.5")
+        await reaches(window, 8.5)
+        await window.until("document.querySelector('.sharp.tiled') && hasTiles()")
+        await window.page.run(SLOW_DECODING)
+        await window.xdotool("key", "Left")
+        await reaches(window, 3.5)
+        await check_saved_frame(window, tmp_path)
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])

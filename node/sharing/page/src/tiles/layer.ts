@@ -58,6 +58,11 @@ export class TileLayer {
     return this.surface?.size
   }
 
+  /** Whether an update is due whose images are still being decoded. */
+  get isBehind(): boolean {
+    return this.waitingUpTo(this.due).length > 0
+  }
+
   /** Queue the updates of the next frame. */
   add({ payloads, ...frame }: TileFrame): void {
     if (frame.isKey && !payloads.length) this.waiting.push({ ...frame, clears: true })

@@ -9,7 +9,7 @@ const REPORTS_FRAMES = "requestVideoFrameCallback" in HTMLVideoElement.prototype
 
 /**
  * Draw a recording's tiles, which are served at `address`. Return a function that tells whether those of the current
- * frame have arrived, or will not.
+ * frame are drawn, or cannot be.
  */
 export function showRecorded(video: HTMLVideoElement, notice: HTMLElement, address: string): () => boolean {
   if (!REPORTS_FRAMES) return () => true
@@ -17,9 +17,10 @@ export function showRecorded(video: HTMLVideoElement, notice: HTMLElement, addre
   new RecordedTiles(sharp, address)
   sharp.draw()
   return () => {
+    sharp.draw()
     const { clock, known, layer } = sharp
     const isLoaded = known.since <= clock && clock < known.until && layer.position <= clock
-    return !notice.hidden || (isLoaded && layer.isComplete(clock))
+    return !notice.hidden || (isLoaded && layer.isComplete(clock) && !layer.isBehind)
   }
 }
 

@@ -38,9 +38,13 @@ export class SharpVideo {
     })
     on("pause", () => setTimeout(() => this.rest(), LEAD_MS))
     let target = 0
-    on("seeking", () => {
+    const aim = () => {
       target = Math.max(0, this.clock - 1) // the time is rounded
-    })
+    }
+    on("seeking", aim)
+    // The element may have gone to a linked time before this script loaded, and does not report that again.
+    if (video.paused || video.seeking) aim()
+    this.presented = target
     on("seeked", () => this.onPresented(target)) // in case the browser does not report this frame
     for (const event of ["canplay", "resize"]) on(event, () => this.draw())
     on("timeupdate", () => {
