@@ -48,7 +48,7 @@ class SessionClock:
     def __init__(self, read: Callable[[int], int] | None = None) -> None:
         self._read = read = read or time.clock_gettime_ns  # Unix only, so it cannot be the default
         self._begun = read(time.CLOCK_BOOTTIME)
-        self._opened = read(time.CLOCK_REALTIME) // _MS
+        self._opened = read(time.CLOCK_REALTIME)
         self._ahead = 0
         """Offset of the wall clock from the session time, as last reported."""
         self._asleep = self._difference(time.CLOCK_MONOTONIC)
@@ -56,7 +56,7 @@ class SessionClock:
 
     def now(self) -> Millis:
         """Return the session time: Unix milliseconds, provided that the wall clock was correct at the start."""
-        return Millis(self._opened + (self._read(time.CLOCK_BOOTTIME) - self._begun) // _MS)
+        return Millis((self._opened + self._read(time.CLOCK_BOOTTIME) - self._begun) // _MS)
 
     def poll(self) -> tuple[Suspended | ClockSet, ...]:
         """Return the system suspends and wall-clock changes since the last poll, in reporting order."""
@@ -66,7 +66,7 @@ class SessionClock:
         if asleep - self._asleep >= NOTABLE_MS * _MS:
             events.append(Suspended(self._seen, now))
             self._asleep = asleep
-        ahead = (self._begun - self._difference(time.CLOCK_REALTIME)) // _MS - self._opened
+        ahead = (self._begun - self._difference(time.CLOCK_REALTIME) - self._opened) // _MS
         if abs(ahead - self._ahead) >= NOTABLE_MS:
             events.append(ClockSet(now, Millis(now + self._ahead), Millis(now + ahead)))
             self._ahead = ahead

@@ -53,6 +53,14 @@ def test_session_time_is_elapsed_time_and_ignores_clock_changes() -> None:
     assert clock.now() == BEGUN + 90_000
 
 
+def test_session_time_is_not_rounded_behind_the_wall_clock() -> None:
+    kernel = Kernel(wall=BEGUN * MS + MS // 2)
+    clock = SessionClock(kernel.read)
+    kernel.wall += MS // 2
+    kernel.awake += MS // 2
+    assert clock.now() == BEGUN + 1
+
+
 steps = st.lists(
     st.tuples(st.sampled_from(["run", "suspend", "set"]), st.integers(0, 10**7), st.booleans()), max_size=30
 )
