@@ -128,7 +128,8 @@ class Excerpt:
                     previous_start = run.first
                     yield run
         except MalformedError:
-            list(unread)  # a later chunk that fails its proof is the fault to report, as on the auditor's page
+            for _ in unread:
+                pass  # a later chunk that fails its proof is the fault to report, as on the auditor's page
             raise
 
     def _read_run(self, stream: Stream, sections: Iterator[_Section]) -> DisclosedRun | None:
