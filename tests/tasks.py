@@ -135,7 +135,8 @@ def select_benchmarks(arguments: Sequence[str], *, is_smallest: bool) -> list[st
 
 def bench(arguments: list[str]) -> None:
     """Install the dependencies of the chosen benchmarks, and run them."""
-    names = select_benchmarks(arguments, is_smallest="--smallest" in arguments)
+    is_smallest = any(argument.startswith("--sm") for argument in arguments)  # argparse accepts abbreviations
+    names = select_benchmarks(arguments, is_smallest=is_smallest)
     setup(*dict.fromkeys(part for name in names for part in BENCH_NEEDS[name]))
     run_module("tests.bench", *arguments)
 

@@ -40,10 +40,7 @@ def _count(text: str) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    # No abbreviations, because tests/tasks.py must recognise --smallest.
-    parser = argparse.ArgumentParser(
-        prog="./lucid bench", description="Run benchmarks on this machine.", allow_abbrev=False
-    )
+    parser = argparse.ArgumentParser(prog="./lucid bench", description="Run benchmarks on this machine.")
     parser.add_argument(
         "names",
         nargs="*",
