@@ -10,6 +10,7 @@ import trio
 from PIL import Image
 
 from node.sharing.input.devices import Devices, open_devices
+from node.sharing.input.portal_input import NOT_IN_LAYOUT
 from pipeline.sources.portal import dialog, session
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
@@ -28,8 +29,8 @@ __all__ = ["_ready", "folder", "home", "no_network", "user"]
 pytestmark = pytest.mark.long
 
 
-async def send(devices: Devices, *events: Sequence[Any]) -> None:
-    await trio.to_thread.run_sync(play, devices.injector, events)
+async def send(devices: Devices, *events: Sequence[Any]) -> str | None:
+    return await trio.to_thread.run_sync(play, devices.injector, events)
 
 
 async def check_typing(desktop: Desktop, devices: Devices, text: str, expected: str) -> None:
@@ -116,7 +117,8 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
         )
         async with session.open_portal(options) as portal, open_devices("wayland-0", portal=portal) as devices:
             portal.note_pictures([Rect(0, 0, *MONITORS[0])])
-            await check_typing(desktop, devices, ASCII + "ä", ASCII)
+            await check_typing(desktop, devices, ASCII, ASCII)
+            assert await send(devices, ["t", "ä"]) == NOT_IN_LAYOUT
             await portal.bus.call("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.setLayout", "u", 1)
             desktop.forget_input()
             await check_typing(desktop, devices, german := "yz @{ Grüße, 5 €", german)
