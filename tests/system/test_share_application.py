@@ -23,7 +23,7 @@ async def test_application_waits_for_the_guest_and_is_named_by_the_proof(folder,
     inside = files if option == "--no-sandbox" else "/media/transfers"
     (folder / "passphrase").write_text("correct horse battery\n")
     passphrase = "--passphrase-file", str(folder / "passphrase")
-    application = f"xterm -T Xq7-pass -e sh -c 'head -1 >{inside}/typed' && false"
+    application = f"xterm -T Zk4-title -e sh -c 'head -1 >{inside}/typed' && false"
     options = "--app", application, "--layout", "de", "--allow", "keyboard", "--files", str(files), option
     settings = {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "DISPLAY": "", "LC_ALL": "C.UTF-8"}
     async with program(owner, "share", *options, *passphrase, **settings) as share:
@@ -46,4 +46,4 @@ async def test_application_waits_for_the_guest_and_is_named_by_the_proof(folder,
         assert await share.interrupt() == 0
     verdict = json.dumps(await typed(owner, "verify", "last"), ensure_ascii=False)
     assert "only the application “xterm && false”" in verdict
-    assert "Xq7-pass" not in verdict
+    assert "Zk4-title" not in verdict
