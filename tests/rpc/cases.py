@@ -86,6 +86,7 @@ class ForeignEvm(Evm):
     def __init__(self, folder: Path) -> None:
         source = json.loads((folder / "genesis.json").read_text())
         self.chain_id = int(source["config"]["chainId"])
+        self.history_start = 0
         self._context, self._built = ChainContext(self.chain_id), {}
         db = MemoryDB()
         made = Chain.configure("Recorded", vm_configuration=tuple(FORKS.items()), chain_id=self.chain_id)
