@@ -178,11 +178,21 @@ def test_test_command_extends_environment_and_run_keeps_it(machine: Machine) -> 
     test = f"{machine.project}||-P -m tests unit -k x"
     machine.lucid("run")
     assert machine.lucid("test", "unit", "-k", "x").returncode == 0
-    assert machine.called() == ["pip requirements-dev.lock", "pip the project", test]
+    assert machine.called() == ["pip requirements-dev.lock", test]
     machine.lucid("test", "unit", "-k", "x")
     assert machine.called() == [test]
     machine.lucid("run")
     assert len(machine.called()) == 1
+
+
+def test_failing_to_add_development_packages_keeps_the_installation(machine: Machine) -> None:
+    machine.lucid("run")
+    for _ in range(2):
+        assert machine.lucid("netsim", "list", PIP_BREAKS="yes").returncode == 3
+        assert machine.called() == []
+        assert machine.lucid("run", PIP_BREAKS="yes").returncode == 0
+    assert machine.lucid("netsim", "list").returncode == 0
+    assert machine.called()[0] == "pip requirements-dev.lock"
 
 
 NODE = """#!/bin/sh
@@ -418,6 +428,16 @@ def test_uninstall_keeps_data_directory_and_prints_its_path(machine: Machine, tm
     assert f"your keys and recordings remain in {home / '.lucid'}" in done.stderr
     again = machine.lucid("uninstall", ID="1000")
     assert (again.returncode, machine.called()) == (0, [])
+
+
+def test_incomplete_uninstall_fails_with_a_remedy(machine: Machine) -> None:
+    machine.lucid("install", ID="1000")
+    failed = machine.lucid("uninstall", ID="1000", MODULE_EXIT="1")
+    assert failed.returncode == 3
+    assert "entry and shell completion could not be removed: run ./lucid setup" in failed.stderr
+    machine.lucid("setup", ID="1000")
+    assert machine.lucid("uninstall", ID="1000").returncode == 0
+    assert machine.called()[-1].endswith("completion --remove")
 
 
 def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp_path: Path) -> None:
