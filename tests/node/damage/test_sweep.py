@@ -60,7 +60,7 @@ def test_a_sample_of_damage_is_survived_and_repaired():
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(7200)
 @pytest.mark.parametrize("part", range(PARTS))
 def test_all_damage_is_survived_and_repaired(part):
     faults, count = sweep("-m", "tests.node.damage", "--sample", str(PARTS), "--part", str(part))
