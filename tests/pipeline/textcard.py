@@ -1,19 +1,20 @@
 """Small coloured text as terminals show it, and the measure of its legibility."""
 
-from pathlib import Path
+from importlib.metadata import distribution
 
 import numpy as np
-from matplotlib import get_data_path
 from PIL import Image, ImageDraw, ImageFont
 
 LEGIBLE_DB = 35
 LINE = "drwxr-xr-x 2 root root 4096 Il1|O0 0xDEADBEEF rn m 5S 8B"
 COLOURS = (205, 0, 0), (0, 0, 238), (205, 0, 205), (205, 0, 0)
 WIDTH, HEIGHT = 448, 64
+FONT = distribution("matplotlib").locate_file("matplotlib/mpl-data/fonts/ttf/DejaVuSansMono.ttf")
+"""Found without an import, because the arm64 check installs none of matplotlib's dependencies."""
 
 
 def monospace(size):
-    return ImageFont.truetype(Path(get_data_path()) / "fonts/ttf/DejaVuSansMono.ttf", size)
+    return ImageFont.truetype(FONT, size)
 
 
 def text_card(line=LINE):

@@ -31,6 +31,8 @@ TEST_PACKAGES: Final = (
     "cbor2",
     "hypothesis",
     "iniconfig",
+    "matplotlib",
+    "pillow",
     "pluggy",
     "pygments",
     "pytest",
