@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import file_digest
 from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Final
 from zipfile import ZipFile
 
@@ -64,13 +65,15 @@ def wheel_cache(checkout: Path) -> Path:
 
 def own_wheel(checkout: Path, into: Path) -> Path:
     """Build Lucid's own wheel. Raises UnavailableError."""
-    before = set(into.glob("lucid_node-*.whl"))
-    for old in before:
-        old.unlink()
-    done = _pip("wheel", "--no-deps", "--no-build-isolation", "-w", str(into), str(checkout))
-    if done:
-        raise UnavailableError(f"cannot build Lucid's wheel: {done}")
-    return next(into.glob("lucid_node-*.whl"))
+    into.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(prefix=".", dir=into) as staging:  # another build may be reading the previous wheel
+        if reason := _pip("wheel", "--no-deps", "--no-build-isolation", "-w", staging, str(checkout)):
+            raise UnavailableError(f"cannot build Lucid's wheel: {reason}")
+        built = next(Path(staging).glob("*.whl"))
+        wheel = built.replace(into / built.name)
+    for old in set(into.glob("lucid_node-*.whl")) - {wheel}:
+        old.unlink(missing_ok=True)
+    return wheel
 
 
 def extract_viewer(wheel: Path, file: Path) -> Path:
@@ -115,8 +118,7 @@ def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ..
 
 def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
     """Download or build the wheel of one locked dependency. Return it, or None and the reason."""
-    own = folder / f".{pin}"
-    own.mkdir(exist_ok=True)
+    own = Path(mkdtemp(prefix=f".{pin}-", dir=folder))
     lock = own / "pin"
     lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{hashed}' for hashed in sorted(hashes))}\n", encoding="utf-8")
     common = ("--no-deps", "--require-hashes", "-r", str(lock))

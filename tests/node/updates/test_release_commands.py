@@ -189,3 +189,18 @@ def test_directory_that_is_not_a_checkout_is_reported(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="not a checkout"):
         build.version_of(tmp_path)
     assert current_platform().startswith("cp3")
+
+
+def test_the_previous_wheel_stays_readable_during_a_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    wheel = tmp_path / "lucid_node-2-py3-none-any.whl"
+    wheel.write_text("previous")
+    (tmp_path / "lucid_node-1-py3-none-any.whl").touch()
+
+    def pip(*words: str) -> str:
+        Path(words[words.index("-w") + 1], wheel.name).write_text("new")
+        assert wheel.read_text() == "previous"
+        return ""
+
+    monkeypatch.setattr(build, "_pip", pip)
+    assert build.own_wheel(tmp_path, tmp_path) == wheel
+    assert {file: file.read_text() for file in tmp_path.iterdir()} == {wheel: "new"}
