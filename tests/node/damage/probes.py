@@ -123,7 +123,10 @@ def command_probes(used):
         command("report", needs=f"alerts/:unreadable {SETTINGS} {STORE} {NETWORK}"),
         command("update status", needs="updates"),
         command(
-            "access list", lambda result: "laptop" in str(result), needs="access access.local/*", lists="access:removed"
+            "access list",
+            lambda result: "laptop" in str(result),
+            needs="access access.local/* agreements/:unreadable",
+            lists="access:removed",
         ),
         command("access revoke laptop", needs=f"access access.local/*:unreadable {LOG}"),
         command("machines", whole, needs="machines", lists="machines:removed"),
