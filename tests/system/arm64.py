@@ -45,11 +45,12 @@ TEST_PACKAGES: Final = (
 def unpack_debian() -> Path:
     """Unpack Debian's Python for arm64, unless an earlier run did, and return the root of the tree."""
     tree = FOLDER / "debian"
-    if tree.exists():
+    if any(tree.glob("usr/lib/*/libfribidi.so*")):  # without it, Pillow spaces text unlike the stored vector
         return tree
+    shutil.rmtree(tree, ignore_errors=True)
     with tempfile.TemporaryDirectory(dir=FOLDER) as name:
         archive, partial = Path(name) / "debian.tar", Path(name) / "tree"
-        include = f"--include=python{PYTHON_VERSION},libstdc++6"
+        include = f"--include=python{PYTHON_VERSION},libstdc++6,libfribidi0"
         command = ["mmdebstrap", "--quiet", "--variant=extract", "--architectures=arm64", include, "bookworm", archive]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
