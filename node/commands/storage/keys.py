@@ -194,7 +194,7 @@ def change_vault_passphrase(args: argparse.Namespace, home: Home, console: Conso
             f"{waiting['reason']}"
         )
     console.say("Update any passphrase file. If the node runs as a service, repeat its `service install` command.")
-    if home.access_on.exists():
+    if os.path.exists(home.access_on):
         console.warn("no device can come in until you run `sudo lucid-node access on` again")
     if phrase is not None:
         console.say("The old passphrase still opens existing key exports and backups, with their future snapshots.")

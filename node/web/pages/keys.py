@@ -1,5 +1,6 @@
 """The keys page: public keys, passphrase, key export, restore test and rotation."""
 
+import os
 import time
 from base64 import b64decode
 from typing import Final
@@ -51,7 +52,7 @@ def keys(home: Home) -> dict[str, object]:
 
 def _services(home: Home) -> list[str]:
     """Return the commands that have stored the passphrase for a service. Only root can repeat them."""
-    in_use = {"service install": has_service(home), "access on": home.access_on.exists()}
+    in_use = {"service install": has_service(home), "access on": os.path.exists(home.access_on)}
     return [f"sudo lucid-node {command}" for command, is_used in in_use.items() if is_used]
 
 
