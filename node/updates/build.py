@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import file_digest
 from pathlib import Path
-from tempfile import TemporaryDirectory, mkdtemp
+from tempfile import TemporaryDirectory
 from typing import Final
 from zipfile import ZipFile
 
@@ -118,22 +118,19 @@ def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ..
 
 def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
     """Download or build the wheel of one locked dependency. Return it, or None and the reason."""
-    own = Path(mkdtemp(prefix=f".{pin}-", dir=folder))
-    lock = own / "pin"
-    lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{hashed}' for hashed in sorted(hashes))}\n", encoding="utf-8")
-    common = ("--no-deps", "--require-hashes", "-r", str(lock))
     platforms = [f"--platform=manylinux_{glibc}_{machine}" for glibc in GLIBC] + [
         f"--platform=manylinux{glibc}_{machine}" for glibc in ("2014", "2010", "1")
     ]
-    why = _pip("download", "--only-binary=:all:", *platforms, f"--python-version={python}", "-d", str(own), *common)
-    if why and platform_of(python, machine) == current_platform():
-        why = _pip("wheel", "-w", str(own), *common)
-    made = next(own.glob("*.whl"), None)
-    file = None if made is None else made.replace(folder / made.name)
-    for left in own.iterdir():
-        left.unlink()
-    own.rmdir()
-    return file, why
+    hash_options = " ".join(f"--hash=sha256:{hashed}" for hashed in sorted(hashes))
+    with TemporaryDirectory(prefix=f".{pin}-", dir=folder) as scratch:
+        lock = Path(scratch, "pin")
+        lock.write_text(f"{pin} {hash_options}\n", encoding="utf-8")
+        common = ("--no-deps", "--require-hashes", "-r", str(lock))
+        why = _pip("download", "--only-binary=:all:", *platforms, f"--python-version={python}", "-d", scratch, *common)
+        if why and platform_of(python, machine) == current_platform():
+            why = _pip("wheel", "-w", scratch, *common)
+        wheel = next(Path(scratch).glob("*.whl"), None)
+        return (None if wheel is None else wheel.replace(folder / wheel.name)), why
 
 
 def _pip(*words: str) -> str:
