@@ -14,8 +14,7 @@
     const position = zero + 1000 * video.currentTime
     const next = spans.find(([, end]) => position <= end)
     if (next && position < next[0] - ROUNDING_MS) seek(next[0] + 1)
-    const clock = `${Math.floor(position / 3_600_000)}:${new Date(position).toISOString().slice(14, 19)}`
-    document.getElementById("position").textContent = clock.replace(/^0:0?/, "")
+    document.getElementById("position").textContent = clock(position / 1000)
     for (const end of ["x1", "x2"]) playhead.setAttribute(end, `${100 * Math.min(1, position / length)}%`)
   }
 
