@@ -26,17 +26,25 @@ pytestmark = pytest.mark.system
 ROWS = "[...document.querySelectorAll('#events span')].map(row => row.firstChild.data.trim())"
 SLOW_DECODING = """{
   const decode = createImageBitmap
-  window.createImageBitmap = (...all) => new Promise((resolve) => setTimeout(resolve, 3000)).then(() => decode(...all))
+  const released = new Promise((resolve) => {
+    byId("save").addEventListener("click", () => setTimeout(resolve, 3 * SETTLE_MS))
+  })
+  window.createImageBitmap = (...all) => released.then(() => decode(...all))
 }; 0"""
+"""Holds all decoding until the player has had its first chance to save. A page's timers keep their order under load."""
+REPORT_SEEK = "addEventListener('seeked', () => fetch('/seeked'), { capture: true, once: true })"
 
 
 @asynccontextmanager
-async def player_in(kind, folder, script_delay_s=0):
+async def player_in(kind, folder, has_late_script=False):
     """Yield a signed-in browser window that saves its downloads in the folder, and the player's address."""
+    seeked = trio.Event()
 
     async def app(scope, receive, send):
-        if scope.get("path", "").endswith("/tiles.js"):
-            await trio.sleep(script_delay_s)
+        if scope.get("path") == "/seeked":
+            seeked.set()
+        if has_late_script and scope.get("path") == "/static/tiles.js":
+            await seeked.wait()
         is_overview = scope.get("path") == "/"  # it needs more than the fake daemon reports
         await (PlainTextResponse("") if is_overview else client.app)(scope, receive, send)
 
@@ -55,6 +63,8 @@ async def player_in(kind, folder, script_delay_s=0):
         await page.show(f"{where}/link/{accounts.create_link('operator')}")
         await window.click("main button")
         await window.until("location.pathname === '/' && document.readyState === 'complete'")
+        if has_late_script:
+            await page.devtools("Page.addScriptToEvaluateOnNewDocument", source=REPORT_SEEK)
         yield window, where + player
         nursery.cancel_scope.cancel()
 
@@ -119,7 +129,7 @@ async def check_saved_frame(window, folder):
 
 
 async def test_a_saved_frame_is_sharp_if_the_video_loads_before_the_script(tmp_path):
-    async with player_in("chromium", tmp_path, script_delay_s=3) as (window, player):
+    async with player_in("chromium", tmp_path, has_late_script=True) as (window, player):
         await window.page.show(f"{player}?t=3.5")
         await reaches(window, 3.5)
         await check_saved_frame(window, tmp_path)
