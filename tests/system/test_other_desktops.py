@@ -1,6 +1,5 @@
 """Lucid on real labwc, the compositor of Raspberry Pi OS, and on as much of KWin as works without a GPU."""
 
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
 from tests.desktops.desktop import BACKGROUND, MONITORS, Click, Desktop
 from tests.desktops.real.others import real_kwin, real_kwin_5, real_labwc
-from tests.injecting import ASCII, CLICK, play
+from tests.injecting import ASCII, CLICK, send
 from tests.system.homes import typed
 from tests.system.test_desk import folder
 from tests.system.test_portal import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
@@ -29,24 +28,20 @@ __all__ = ["_ready", "folder", "home", "no_network", "user"]
 pytestmark = pytest.mark.long
 
 
-async def send(devices: Devices, *events: Sequence[Any]) -> str | None:
-    return await trio.to_thread.run_sync(play, devices.injector, events)
-
-
-async def check_typing(desktop: Desktop, devices: Devices, text: str, expected: str) -> None:
+async def check_typing(desktop: Desktop, devices: Devices, text: str) -> None:
     async def has_keyboard() -> str:
         """A desktop without devices gets its keyboard with the first key, which the application may miss."""
-        await send(devices, ["t", "."])
+        await send(devices.injector, ["t", "."])
         return desktop.typed()
 
     await awaited("first key", has_keyboard)
-    await send(devices, ["t", text + "\t"])
+    await send(devices.injector, ["t", text + "\t"])
     await awaited("last key", lambda: desktop.typed().endswith("\t"))
-    assert desktop.typed().lstrip(".") == expected + "\t"
+    assert desktop.typed().lstrip(".") == text + "\t"
 
 
 async def check_click_and_wheel(desktop: Desktop, devices: Devices, x: int, y: int, step: int = 1) -> None:
-    await send(devices, *CLICK, ["b", 5, True, ""], ["b", 5, False, ""])
+    await send(devices.injector, *CLICK, ["b", 5, True, ""], ["b", 5, False, ""])
     await awaited("wheel", lambda: desktop.scrolled() != (0, 0))
     assert (desktop.clicks(), desktop.scrolled()) == ([Click(1, True, x, y, 0), Click(1, False, x, y, 0)], (0, step))
 
@@ -58,7 +53,7 @@ async def check_clipboard(desktop: Desktop, devices: Devices) -> None:
         nursery.start_soon(devices.clipboard.watch, lambda: True, copied.append, copied.append)
         await devices.clipboard.put("from the guest ✓")
         assert await awaited("guest's text", desktop.owner.paste) == "from the guest ✓".encode()
-        await send(devices, ["k", "v", "c"])
+        await send(devices.injector, ["k", "v", "c"])
         assert await awaited("pasted text", desktop.typed) == "from the guest ✓"
         await desktop.owner.copy("from the owner ✓".encode())
         assert await awaited("owner's text", lambda: copied) == ["from the owner ✓"]
@@ -73,8 +68,8 @@ async def test_labwc_is_recorded_and_takes_input_and_clipboard(
         desktop.enter(monkeypatch)
         await desktop.owner.show(RED)
         async with open_devices(desktop.env.get("DISPLAY", desktop.env["WAYLAND_DISPLAY"])) as devices:
-            await check_typing(desktop, devices, ASCII + "äж€", ASCII + "äж€")
-            await send(devices, ["m", 300, 400])
+            await check_typing(desktop, devices, ASCII + "äж€")
+            await send(devices.injector, ["m", 300, 400])
             await check_click_and_wheel(desktop, devices, 300, 400)
             await check_clipboard(desktop, devices)
         await typed(home, "init", *unlocking(home))
@@ -117,11 +112,11 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
         )
         async with session.open_portal(options) as portal, open_devices("wayland-0", portal=portal) as devices:
             portal.note_pictures([Rect(0, 0, *MONITORS[0])])
-            await check_typing(desktop, devices, ASCII, ASCII)
-            assert await send(devices, ["t", "ä"]) == NOT_IN_LAYOUT
+            await check_typing(desktop, devices, ASCII)
+            assert await send(devices.injector, ["t", "ä"]) == NOT_IN_LAYOUT
             await portal.bus.call("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.setLayout", "u", 1)
             desktop.forget_input()
-            await check_typing(desktop, devices, german := "yz @{ Grüße, 5 €", german)
+            await check_typing(desktop, devices, "yz @{ Grüße, 5 €")
             for step in ((-9999.0, -9999.0), (200.0, 300.0)):
                 await portal.call("RemoteDesktop", "NotifyPointerMotion", "a{sv}dd", {}, *step)
             await check_click_and_wheel(desktop, devices, 200, 300, step=10)  # GTK reports a distance here
@@ -153,7 +148,7 @@ async def test_window_of_kwin_5_is_recorded(user: User, tmp_path: Path, monkeypa
 @pytest.mark.parametrize("monitor", [0, 1])
 async def test_guest_clicks_on_the_shared_monitor_of_kwin_5(monitor: int, user: User) -> None:
     async def click() -> list[Click]:
-        await send(devices, ["m", 300, 400], *CLICK)
+        await send(devices.injector, ["m", 300, 400], *CLICK)
         return desktop.clicks()
 
     async with (
