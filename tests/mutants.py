@@ -31,13 +31,17 @@ from types import CodeType, ModuleType
 from typing import Final, NamedTuple, NoReturn
 
 from tests.__main__ import ROOT
+from tests.features import COSTLY_FILES
 from tests.mistakes import Mutant, mutants_of, with_mistake
 from tests.selection import COVERED
 
 EXAMPLES: Final = "5"
 """Examples per property test. More examples kill hardly any more mutants and take proportionally longer."""
 PATIENCE, GRACE_S = 5, 3.0
-"""A test counts as hanging after PATIENCE times its usual duration plus GRACE_S seconds."""
+"""A test counts as hanging after PATIENCE times its usual CPU time plus GRACE_S seconds.
+
+Consensus does no I/O, so a mutant can hang only by computing. With elapsed time, load would hide survivors.
+"""
 MEMORY: Final = 3 << 30
 """Address space limit in bytes, for mutants that allocate without end."""
 FAILED, USAGE, NO_TESTS = 3, 4, 5
@@ -50,7 +54,7 @@ class Measured(NamedTuple):
     """
 
     seconds: Mapping[str, float]
-    """The duration of each test."""
+    """The CPU time of each test."""
     ran: Mapping[str, Mapping[int, frozenset[str]]]
     """The tests that executed each line, by module file and line number."""
 
@@ -67,10 +71,15 @@ def stages(module: str, tests: Iterable[str], seconds: Mapping[str, float]) -> l
     for test in tests:
         cost[file_of(test)] += round(1e6 * seconds[test])
     ordered = sorted(tests, key=lambda test: (cost[file_of(test)], file_of(test), seconds[test], test))
-    package, name = module.partition("/")[0], module.rpartition("/")[2]
-    own = f"tests/{package}/test_{name}"
+    own = own_tests(module)
     parts = [[test for test in ordered if (file_of(test) == own) is first] for first in (True, False)]
     return [part for part in parts if part]
+
+
+def own_tests(module: str) -> str:
+    """Return the test file that is named after a module."""
+    package, name = module.partition("/")[0], module.rpartition("/")[2]
+    return f"tests/{package}/test_{name}"
 
 
 def file_of(test: str) -> str:
@@ -79,7 +88,7 @@ def file_of(test: str) -> str:
 
 
 class _Measuring:
-    """A pytest plugin that records each test's duration and, through coverage, the lines it executed."""
+    """A pytest plugin that records each test's CPU time and, through coverage, the lines it executed."""
 
     def __init__(self, coverage: "object") -> None:
         self.micros: Counter[str] = Counter()
@@ -87,10 +96,10 @@ class _Measuring:
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         self._switch(nodeid.partition("[")[0])
-        self._began = time.monotonic()
+        self._began = time.process_time()
 
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
-        self.micros[nodeid.partition("[")[0]] += round(1e6 * (time.monotonic() - self._began))
+        self.micros[nodeid.partition("[")[0]] += round(1e6 * (time.process_time() - self._began))
         self._switch("")
 
 
@@ -107,7 +116,7 @@ class _Chosen:
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         # The signal's default action ends the process even in the middle of a long multiplication.
-        signal.setitimer(signal.ITIMER_REAL, GRACE_S + PATIENCE * self._seconds[nodeid.partition("[")[0]])
+        signal.setitimer(signal.ITIMER_PROF, GRACE_S + PATIENCE * self._seconds[nodeid.partition("[")[0]])
 
     @staticmethod
     def _name(item: "object") -> str:
@@ -145,7 +154,8 @@ def pytest_run(files: Iterable[str], *plugins: object) -> int:
     """Run pytest on the files until the first failure, and return its exit code."""
     import pytest
 
-    options = ["-x", "-q", "--tb=no", "--no-header", "--assert=plain", "-m", "not system", "-o", "timeout=0"]
+    marks = "not system and not long"
+    options = ["-x", "-q", "--tb=no", "--no-header", "--assert=plain", "-m", marks, "-o", "timeout=0"]
     return int(pytest.main([*options, *files], [_Quick, *plugins]))
 
 
@@ -197,8 +207,10 @@ def _measure(modules: Sequence[str], report: Path) -> int:
 
     coverage = Coverage(data_file=None, include=[str(ROOT / module) for module in modules], config_file=False)
     noted = _Measuring(coverage)
+    # Every survivor would cost minutes in the costly files. Omitting them can only lower a score.
+    omitted = set(COSTLY_FILES) - {own_tests(module) for module in modules}
     coverage.start()
-    code = pytest_run(COVERED, noted)
+    code = pytest_run([*COVERED, *(f"--ignore={file}" for file in omitted)], noted)
     coverage.stop()
     data = coverage.get_data()
     ran = {
@@ -215,8 +227,7 @@ def _measure(modules: Sequence[str], report: Path) -> int:
 def attempt(module: str, code: CodeType, tests: Sequence[str], seconds: Mapping[str, float]) -> int:
     """Run tests on a mutant and return pytest's exit code. The process cannot be reused afterwards."""
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
-    signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    signal.setitimer(signal.ITIMER_REAL, 10 * GRACE_S)  # time for the imports
+    signal.setitimer(signal.ITIMER_PROF, 10 * GRACE_S)  # time for the imports
     sys.meta_path.insert(0, _Mistaken(module.removesuffix(".py").replace("/", "."), code))
     files = dict.fromkeys(file_of(test) for test in tests)
     return pytest_run(files, _Chosen(tests, seconds))
@@ -268,7 +279,7 @@ def judge(tally: Tally, measured: Measured, jobs: int) -> None:
             raise ValueError(f"pytest ran no test on line {mutant.line}: {mutant.original} → {mutant.mutated}")
         if outcome == 0:
             waiting.appendleft((mutant, left))
-        elif outcome == -signal.SIGALRM:
+        elif outcome == -signal.SIGPROF:
             tally.timed_out += 1
         else:
             tally.killed += 1

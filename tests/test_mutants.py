@@ -2,6 +2,7 @@
 
 import ast
 import json
+import signal
 import subprocess
 import sys
 
@@ -168,16 +169,18 @@ os.chdir(ROOT)
 text = (ROOT / "consensus/rewards/reward.py").read_text()
 tests = ["tests/consensus/test_reward.py::test_rewards_by_hand"]
 warm()
-for old, new in (("", ""), ("minted // HALVING", "minted // HALVING + 1"), ("return minted // HALVING", "while True: pass")):
-    code = compile(text.replace(old, new) if old else text, "reward", "exec")
+line = "return minted // HALVING"
+text += "\\nimport functools, time; pause_once = functools.cache(time.sleep)"
+for mutated in (f"pause_once(1); {line}", f"{line} + 1", "while True: pass"):
+    code = compile(text.replace(line, mutated), "reward", "exec")
     child = fork(lambda: attempt("consensus/rewards/reward.py", code, tests, {tests[0]: -0.5}))
     print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
-"""  # noqa: E501
+"""
 
 
 @pytest.mark.component
-def test_mutant_survives_is_killed_or_times_out() -> None:
+def test_mutant_survives_a_pause_is_killed_or_times_out() -> None:
     done = subprocess.run(
         [sys.executable, "-P", "-c", TRIAL], cwd=ROOT, check=True, capture_output=True, text=True, timeout=120
     )
-    assert done.stdout.split() == ["0", "1", "-14"]
+    assert done.stdout.split() == ["0", "1", str(-signal.SIGPROF)]
