@@ -27,7 +27,7 @@ from consensus.blocks.finality import (
 )
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Digest, NodeId
-from consensus.params import DEVNET, ERA_LOT, MAINNET, SMALL, Params
+from consensus.params import DEVNET, ERA_LOT, MAINNET, RULES_2, RULES_3, SMALL, Params
 from consensus.records import pack
 from consensus.signing import verify
 from tests.consensus.worlds import NETWORK, key, named
@@ -95,6 +95,25 @@ def test_small_quorum_needs_fallback_proposer_and_half_of_others(count: int, oth
     assert others == 0 or not is_quorum(all_of_them, nodes[0], nodes[:others], nodes)
     strangers = [NodeId(named(99 + at)) for at in range(9)]
     assert is_quorum(all_of_them, nodes[0], [nodes[0], *strangers], []) == (others == 0)
+
+
+@pytest.mark.parametrize(("count", "needed"), [(3, 2), (4, 3), (6, 4), (9, 6), (100, 67)])
+def test_quorum_of_rules_2_is_any_two_thirds(count, needed):
+    all_of_them = voters(count)
+    fallback, *others = [voter.node for voter in all_of_them]
+    assert is_quorum(all_of_them, fallback, others[:needed], [], RULES_2)
+    assert not is_quorum(all_of_them, fallback, others[: needed - 1], [], RULES_2)
+
+
+def test_quorum_must_include_the_sponsor():
+    all_of_them = voters(3)
+    nodes = [voter.node for voter in all_of_them]
+    verdicts = [is_quorum(all_of_them, nodes[0], nodes[:2], nodes, RULES_3, sponsor) for sponsor in nodes]
+    assert verdicts == [True, True, False]
+
+
+def test_voters_root_commits_to_the_sponsor():
+    assert len({voters_root(voters(3), NETWORK, RULES_3, sponsor) for sponsor in (None, ME, OTHER)}) == 3
 
 
 @pytest.mark.parametrize(

@@ -254,3 +254,15 @@ def test_branch_with_the_justifying_votes_beats_a_heavier_one_without_them() -> 
     assert tree.head(votes).id == named(3)
     tree.justify()
     assert tree.head(votes).id == named(5)
+
+
+def test_tree_starts_with_its_final_checkpoint_justified():
+    assert BlockTree(block(1), Point(7, named(1))).justified == Point(7, named(1))
+
+
+def test_branch_is_as_long_as_its_longest_fork():
+    tree = BlockTree(GENESIS)
+    chain(tree, 1, 2, 3)
+    chain(tree, 4, 5, 6, 7)
+    chain(tree, 8, parent=named(4))
+    assert tree.head({}).id == named(7)

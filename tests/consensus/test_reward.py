@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from consensus.ids import Digest, SessionId
 from consensus.rewards.reward import (
     BASE_BYTES,
+    DENSITY_MIN_PPM,
     HALVING,
     LUCID,
     SUPPLY,
@@ -96,6 +97,15 @@ def test_empty_slot_pays_two_to_fallback_proposer_and_one_to_others() -> None:
     assert paid(empty) == 1
     assert paid(empty, 4 * HALVING, to_server=True) == 2
     assert paid(empty, 5 * HALVING, to_server=True) == 1
+
+
+def test_density_threshold_is_a_fifth_and_can_be_just_below_one():
+    assert DENSITY_MIN_PPM == 200_000
+    rewards = [
+        reward(SlotWork(10, 0, entities), 0, BASE_BYTES, to_server=False, density_min_ppm=999_999)
+        for entities in (10, 11)
+    ]
+    assert rewards == [50, 1]
 
 
 def test_maximum_annual_issuance_and_earliest_halving() -> None:
