@@ -5,6 +5,7 @@ import math
 from collections import Counter
 from decimal import Decimal, localcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from blake3 import blake3
@@ -70,6 +71,23 @@ def test_fast_election_matches_definition(able: dict[bytes, int], slot: int) -> 
     positive = {entity: weight for entity, weight in able.items() if weight}
     assert drawn == sortition_exact(election_prefix(NETWORK, SEED, slot), positive)
     assert len(drawn) == min(RANKS, len(positive)) == len(set(drawn))
+
+
+def test_bound_on_skipped_keys_is_rounded_down():
+    assert math.floor((1 << 32) / Decimal(2).ln()) == schedule._PER_LN2
+
+
+@pytest.mark.parametrize(("weight", "leaders"), [(0, 0), ((1 << 64) - 1, RANKS)])
+def test_election_ends_with_extreme_weights(weight, leaders):
+    assert len(ranks(LeaderRule.SORTITION, NETWORK, SEED, 1, dict.fromkeys(entities(30), weight))) == leaders
+
+
+@pytest.mark.parametrize(("largest", "hashes_max"), [(1, 1_100), (1 << 40, 2_100)])
+def test_election_hashes_each_candidate_once_or_twice_if_one_dominates(monkeypatch, largest, hashes_max):
+    counted = Mock(wraps=blake3)
+    monkeypatch.setattr(schedule, "blake3", counted)
+    ranks(LeaderRule.SORTITION, NETWORK, SEED, 1, dict.fromkeys(entities(1_000), 1) | {bytes(32): largest})
+    assert 1_000 <= counted.call_count <= hashes_max
 
 
 def test_fast_election_matches_definition_with_thousands_of_equal_weights() -> None:
