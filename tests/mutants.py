@@ -59,10 +59,16 @@ class Measured(NamedTuple):
     """The tests that executed each line, by module file and line number."""
 
     def running(self, module: str, function: tuple[int, int] | None) -> set[str]:
-        """Return the tests that executed any line of a function, or of the module if no function is given."""
+        """Return the tests that executed any line of a function, or of the module if no function is given.
+
+        A test that only reads a constant executes no line, so the module's own tests all count in the second case.
+        """
         lines = self.ran[module]
         first, last = function or (0, max(lines, default=0))
-        return {test for line, tests in lines.items() if first <= line <= last for test in tests}
+        executing = {test for line, tests in lines.items() if first <= line <= last for test in tests}
+        if function:
+            return executing
+        return executing | {test for test in self.seconds if file_of(test) == own_tests(module)}
 
 
 def stages(module: str, tests: Iterable[str], seconds: Mapping[str, float]) -> list[list[str]]:

@@ -128,6 +128,14 @@ def test_own_tests_run_first_then_the_cheapest() -> None:
 SURVIVOR = Mutant(4, "a < b", "a <= b", (), ast.Pass(), None)
 
 
+def test_mutated_constant_meets_tests_that_execute_no_line():
+    reading, calling, unrelated = (f"tests/consensus/test_{name}.py::test" for name in ("reward", "state", "merkle"))
+    module = path_of("reward")
+    measured = mutants.Measured(dict.fromkeys((reading, calling, unrelated), 1.0), {module: {5: frozenset({calling})}})
+    assert measured.running(module, None) == {reading, calling}
+    assert measured.running(module, (4, 6)) == {calling}
+
+
 def test_hanging_mutant_counts_as_detected() -> None:
     tally = Tally("consensus/blocks/forks.py", 75.0, mutants=4, killed=2, timed_out=1, survivors=[SURVIVOR])
     assert tally.score == 75

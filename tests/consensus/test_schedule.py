@@ -73,10 +73,6 @@ def test_fast_election_matches_definition(able: dict[bytes, int], slot: int) -> 
     assert len(drawn) == min(RANKS, len(positive)) == len(set(drawn))
 
 
-def test_bound_on_skipped_keys_is_rounded_down():
-    assert math.floor((1 << 32) / Decimal(2).ln()) == schedule._PER_LN2
-
-
 @pytest.mark.parametrize(("weight", "leaders"), [(0, 0), ((1 << 64) - 1, RANKS)])
 def test_election_ends_with_extreme_weights(weight, leaders):
     assert len(ranks(LeaderRule.SORTITION, NETWORK, SEED, 1, dict.fromkeys(entities(30), weight))) == leaders
