@@ -11,6 +11,7 @@ Source: RFC 1928, RFC 1929; Tor socks-extensions, proposal 304 (`ExtendedErrors`
 
 import secrets
 import socket
+from functools import cache
 from typing import Final
 
 import trio
@@ -43,8 +44,6 @@ MEANINGS: Final = {
     0xF7: ("introduction to the onion service timed out", True),
 }
 """For each SOCKS reply code, its description and whether a retry may succeed."""
-
-_PREFIX: Final = secrets.token_hex(8)
 
 
 class DialFailedError(LucidError):
@@ -90,11 +89,17 @@ async def dial(
     raise DialFailedError(host, f"no response within {deadline_s:g} s", code=None, retry=True)
 
 
+@cache
+def _user_name() -> bytes:
+    """Return the name that keeps this process's circuits apart from those of other users of the same tor."""
+    return secrets.token_hex(8).encode()
+
+
 async def _request(stream: trio.SocketStream, host: str, port: int, isolation: bytes) -> None:
     def cut(why: str) -> DialFailedError:
         return DialFailedError(host, why, code=None, retry=True)
 
-    user = _PREFIX.encode()
+    user = _user_name()
     name = host.encode()
     try:
         await stream.send_all(b"\x05\x01\x02")
