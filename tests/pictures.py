@@ -21,11 +21,10 @@ from pipeline.sources.x11.display import open_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.conftest import private_network
 from tests.showcase import SIZE, VISITS, label_visits, recent_starts, screen, store_visits
+from tests.system.first_run import ENTER, PHRASE, TAB, launched, new_computer
 from tests.system.homes import typed
 from tests.system.indicator import indicator
-from tests.system.test_jobs import EXPORT_PHRASE
-from tests.system.test_journey import new_computer
-from tests.system.test_launcher import ENTER, PHRASE, TAB, launched
+from tests.system.standalone_node import EXPORT_PHRASE
 from tests.system.waiting import PATIENCE_S, awaited
 
 IMAGES = Path(__file__).parent.parent / "docs" / "images"

@@ -24,7 +24,7 @@ from pipeline.proofs.manifest import Head, Participant, Role, consent
 from pipeline.sealing.chunk import Bounds
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.sessions import Made, seal, seed, terms, told
 
 SIZE = (1280, 720)

@@ -28,6 +28,7 @@ DEPTH_MAX = 4
 DEEPER: Final = "node/overlay/replicas/tenancy"
 """Its parent is full of released modules. It imports some and others import it, so it cannot be a sibling."""
 MODULES_MAX: Final = 20
+TEST_MODULE: Final = re.compile(r"\btests(?:\.\w+)*?\.test_\w+")
 """The limit for one directory, not counting `__init__.py`."""
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
@@ -386,6 +387,24 @@ def file_complaints(files: Mapping[str, str]) -> list[str]:
     return wrong
 
 
+def imported_test_modules(path: str, text: str) -> list[str]:
+    """Return a complaint for each test module that a module imports, or names for a child process to import or run."""
+    names = list[str]()
+    for item in ast.walk(ast.parse(text)):
+        match item:
+            case ast.Import(names=aliases):
+                names += [alias.name for alias in aliases]
+            case ast.ImportFrom(module=module, names=aliases, level=level):
+                package = PurePosixPath(path).parts[:-level] if level else ()
+                names += [".".join(filter(None, (*package, module, alias.name))) for alias in aliases]
+            case ast.Constant(value=str(string)):
+                names.append(re.sub(r"\bfrom (\S+) import (?:\w+, )*(?=test_)", r"\1.", string))
+            case _:
+                pass
+    imported = sorted({module for name in names for module in TEST_MODULE.findall(name)})
+    return [f"{path}: imports {module}: move what they share to a support module" for module in imported]
+
+
 def our_files() -> dict[str, str]:
     """Return the tracked files and the new ones that are not ignored, or nothing outside a git checkout."""
     git = shutil.which("git")
@@ -537,6 +556,32 @@ def test_each_rule_for_files_fires(path: str, text: str, complaint: str) -> None
     wrong = file_complaints({path: text})
     assert len(wrong) == 1
     assert complaint in wrong[0]
+
+
+def test_no_module_imports_a_test_module() -> None:
+    sources = {path.relative_to(ROOT).as_posix(): path.read_text() for path in sorted((ROOT / "tests").rglob("*.py"))}
+    suspects = {path: text for path, text in (sources | modules()).items() if re.search(r"(?<!def )\btest_", text)}
+    wrong = [complaint for path, text in suspects.items() for complaint in imported_test_modules(path, text)]
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "import tests.node.NAME",
+        "from tests.node.NAME import home",
+        "from tests.node import hints, NAME as other",
+        "from .NAME import home",
+        "def f():\n    from tests.node.NAME import home",
+        "script = 'from tests.node.NAME import home'",
+        "script = 'from tests.node import NAME'",
+        "command = [python, '-m', 'tests.node.NAME']",
+    ],
+)
+def test_import_of_a_test_module_is_reported(text: str) -> None:
+    assert imported_test_modules("tests/node/b.py", text.replace("NAME", "machines")) == []
+    (complaint,) = imported_test_modules("tests/node/b.py", text.replace("NAME", "test_a"))
+    assert "imports tests.node." + "test_a:" in complaint
 
 
 def test_shell_scripts_are_executable_and_pass_shellcheck() -> None:

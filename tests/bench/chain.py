@@ -42,7 +42,7 @@ from pipeline.proofs.manifest import Opening
 from pipeline.proofs.manifest import sign as signed_record
 from pipeline.stream import Stream
 from tests.bench.measure import table
-from tests.node.chain.test_evm import attributes
+from tests.node.chain.payloads import attributes
 from tests.system.homes import connected
 
 BLOCKS_A_YEAR: Final = 262_800

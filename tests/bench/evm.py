@@ -13,7 +13,7 @@ from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.rows import MemoryRows
 from tests.bench.measure import spread, table
 from tests.contracts.world import ACCOUNTS, SPEC, encoded
-from tests.node.chain.test_evm import attributes, signed
+from tests.node.chain.payloads import attributes, signed
 
 WANTED: Final = 300
 """The required number of openings per second."""

@@ -24,9 +24,9 @@ from node.network_spec.network_file import Timing
 from node.payouts.payrolls.payroll import read_payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
 from tests.bench.measure import spread, table
-from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import ME, SPEC
-from tests.node.payouts.test_month_close import CALENDAR, GENESIS, TERMS, Paid
+from tests.node.chain.branches import ME, SPEC
+from tests.node.chain.governance_hall import Hall
+from tests.node.payouts.periods import CALENDAR, GENESIS, TERMS, Paid
 
 SLOTS: Final = 21_600
 WANTED_S: Final = 10

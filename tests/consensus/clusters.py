@@ -325,3 +325,28 @@ def state_snapshot(participant: ConsensusParticipant) -> tuple[Any, ...]:
 def signed_by(pair: KeyPair) -> NodeId:
     """Return the node ID of a key pair."""
     return NodeId(pair.public)
+
+
+STRANGER = NodeId(key(99).public)
+
+
+def execute_payloads(
+    cluster: Cluster, participant: ConsensusParticipant, doing: list[ConsensusAction]
+) -> list[ConsensusAction]:
+    """Answer every payload execution request as valid and return the remaining actions."""
+    out: list[ConsensusAction] = []
+    waiting = [*doing]
+    while waiting:
+        one = waiting.pop(0)
+        if isinstance(one, ExecutePayload):
+            waiting[:0] = participant.on_payload_executed(cluster.now, one.call, valid=True)
+        else:
+            out.append(one)
+    return out
+
+
+def restart_from(cluster: Cluster, rows: dict[Any, bytes]) -> ConsensusParticipant:
+    """Start a participant from stored rows."""
+    made = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, rows)
+    made.start(cluster.now)
+    return made

@@ -42,8 +42,7 @@ from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import EpochCredits
 from consensus.params import DEVNET, ERA_LOT
 from consensus.records import pack, unpack
-from tests.consensus.clusters import BEGAN, Cluster, ClusterNode, verify
-from tests.consensus.test_participant import STRANGER, execute_payloads, restart_from
+from tests.consensus.clusters import BEGAN, STRANGER, Cluster, ClusterNode, execute_payloads, restart_from, verify
 from tests.consensus.worlds import FULL
 
 pytestmark = pytest.mark.component

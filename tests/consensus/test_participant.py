@@ -63,19 +63,21 @@ from tests.consensus.clusters import (
     EMPTY,
     LASTING,
     SLOT,
+    STRANGER,
     Cluster,
     ClusterNode,
+    execute_payloads,
+    restart_from,
     state_snapshot,
     verify,
     verify_proof,
 )
-from tests.consensus.test_transition import pool, sign_pool
+from tests.consensus.pool_registrations import pool, sign_pool
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key, named, sign_registration
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
 
-STRANGER = NodeId(key(99).public)
 FAST = replace(LASTING, hour_slots=4)
 
 
@@ -94,21 +96,6 @@ def observer(cluster: Cluster, rules: Rules | None = None) -> ConsensusParticipa
     made.start(Millis(cluster.now - SLOT))
     made.wake(cluster.now, ("slot", made.slot_at(cluster.now)))
     return made
-
-
-def execute_payloads(
-    cluster: Cluster, participant: ConsensusParticipant, doing: list[ConsensusAction]
-) -> list[ConsensusAction]:
-    """Answer every payload execution request as valid and return the remaining actions."""
-    out: list[ConsensusAction] = []
-    waiting = [*doing]
-    while waiting:
-        one = waiting.pop(0)
-        if isinstance(one, ExecutePayload):
-            waiting[:0] = participant.on_payload_executed(cluster.now, one.call, valid=True)
-        else:
-            out.append(one)
-    return out
 
 
 def deliver(
@@ -622,13 +609,6 @@ def long_running() -> Cluster:
     cluster = Cluster(3, replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70), work=FULL)
     cluster.run(20 * 4 + 2)
     return cluster
-
-
-def restart_from(cluster: Cluster, rows: dict[Any, bytes]) -> ConsensusParticipant:
-    """Start a participant from stored rows."""
-    made = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, rows)
-    made.start(cluster.now)
-    return made
 
 
 def test_restart_resumes_from_last_snapshot(long_running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,8 @@ from consensus.blocks.actions import Silent, Topic
 from consensus.ids import Millis
 from consensus.machine.restore_wait import RestoreWait, WaitReason, joining_voters
 from consensus.machine.signatory import LocalKeys, Signatory
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import BEGAN, LASTING, SLOT
-from tests.consensus.test_club import Club
 
 RULES = {1: {}, 2: {"rules_2_era": 0}, 3: {"rules_2_era": 0, "rules_3_era": 0}}
 OWN_QUORUM = RestoreWait(WaitReason.OWN_QUORUM)

@@ -20,8 +20,8 @@ from consensus.history.trusted_voters import start_at_trusted, voter_sets
 from consensus.params import DEVNET, RULES_2, RULES_3, Params, absent_epochs
 from consensus.reasons import Acceptance, Reason
 from consensus.records import unpack
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING, verify
-from tests.consensus.test_club import Club
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder
 from tests.vectors.club_proofs import describe_verdict
 from tests.vectors.stored import vector

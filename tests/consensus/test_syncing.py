@@ -1,8 +1,8 @@
 """A node tells being behind from a chain that has stopped."""
 
 from consensus.blocks.actions import Topic
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_club import Club
 
 
 def test_node_is_syncing_only_while_it_has_blocks_to_apply() -> None:

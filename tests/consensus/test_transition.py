@@ -22,12 +22,13 @@ from consensus.blocks.finality import DoubleVote, Point, SignedVote, sign_vote
 from consensus.blocks.inclusion import InvalidBlockError, Rules, check_registration
 from consensus.blocks.state import State, leaders
 from consensus.blocks.transition import extend
-from consensus.ids import Address, Digest, NodeId
-from consensus.members.admission import PoolRegistration, SignatureList, SignedPool, is_proof, pool_id, pool_signable
+from consensus.ids import Digest, NodeId
+from consensus.members.admission import SignatureList, is_proof, pool_id
 from consensus.members.report import SignedReport, report_signable
 from consensus.params import DEVNET, SERVER_RANK
 from consensus.reasons import Reason
 from tests.consensus.clusters import LASTING, verify, verify_proof
+from tests.consensus.pool_registrations import pool, sign_pool
 from tests.consensus.worlds import NETWORK, ChainBuilder, key, named, sign_registration
 
 SLOT = 10
@@ -98,19 +99,6 @@ def double_proposal(context: BlockContext, entity: bytes | None = None, slot: in
 def other(context: BlockContext) -> bytes:
     """Return a leader other than the slot's first rank."""
     return leaders(context.builder.spec, context.now, SLOT)[1]
-
-
-def pool(era: int = 1, **changes: Any) -> PoolRegistration:
-    keys = key(30).public, key(31).public
-    made = PoolRegistration(era, keys, 2, keys[0], Address(bytes(20)), (NodeId(key(1).public), NodeId(key(2).public)))
-    return replace(made, **changes)
-
-
-def sign_pool(one: PoolRegistration, *numbers: int) -> SignedPool:
-    signers = numbers or (30, 31)
-    mask = sum(1 << one.keys.index(key(number).public) for number in signers)
-    signatures = tuple(key(number).sign_as_is(pool_signable(one, NETWORK)) for number in signers)
-    return SignedPool(one, SignatureList(mask, signatures))
 
 
 def vote(context: BlockContext, **changes: Any) -> SignedVote:

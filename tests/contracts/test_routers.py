@@ -48,6 +48,7 @@ from tests.contracts.tvm import (
     Tron,
     party,
     payment,
+    revert_message,
 )
 
 pytestmark = pytest.mark.component
@@ -59,11 +60,6 @@ USDT_1 = 10**6
 @pytest.fixture
 def tron() -> Tron:
     return Tron()
-
-
-def revert_message(done: Any) -> str:
-    assert done.result == "REVERT", done
-    return refusal(done.output)
 
 
 # ------------------------------------------------------------------ payments

@@ -10,7 +10,6 @@ from consensus.ids import Address
 from node.tron import routers
 from node.tron.routers import CANCEL_CHANGE, CHANGE_DELAY_S, PAUSE, UNPAUSE, Caps, RouterSettings, call, reclaim
 from tests.contracts.compiler import TRON
-from tests.contracts.test_routers import revert_message
 from tests.contracts.tvm import (
     CAPS,
     COMPLIANCE,
@@ -27,6 +26,7 @@ from tests.contracts.tvm import (
     Tron,
     party,
     payment,
+    revert_message,
 )
 
 pytestmark = pytest.mark.component

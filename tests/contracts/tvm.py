@@ -21,6 +21,7 @@ from node.tron.routers import (
     disburse_kyc,
     kyc_router_2,
     plain_router_2,
+    refusal,
     router,
     worthless_usdt,
 )
@@ -131,3 +132,8 @@ class Tron:
 def payment(number: int, to: Party = VOLUNTEER, amount: int = 10_000_000) -> Disbursement:
     """Return a payment whose ID is derived from `number`."""
     return Disbursement(Digest(number.to_bytes(32, "big")), to.address, amount)
+
+
+def revert_message(done: Any) -> str:
+    assert done.result == "REVERT", done
+    return refusal(done.output)

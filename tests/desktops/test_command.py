@@ -11,7 +11,7 @@ from PIL import Image
 
 from pipeline.child import child
 from tests.system.homes import typed
-from tests.system.test_desk import folder, program
+from tests.system.programs import folder, program
 from tests.system.waiting import awaited, within
 
 __all__ = ["folder"]

@@ -18,7 +18,7 @@ from netsim.results.batch_comparison import compare_batches, summarize
 from netsim.results.comparison import leaves
 from netsim.results.lines import format_with_table
 from netsim.scenario_kinds import KINDS, kind_of
-from tests.netsim.test_cli import QUICK, ROOT
+from tests.netsim.command_lines import QUICK, ROOT
 
 WORDS = ["bootstrap", *QUICK]
 
@@ -64,7 +64,7 @@ def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.Cap
 
 @pytest.mark.component
 def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    from tests.netsim.test_cli import CUT_OFF
+    from tests.netsim.command_lines import CUT_OFF
 
     (tmp_path / "mine.toml").write_text(CUT_OFF)
     assert main(["run", str(tmp_path / "mine.toml"), "--seeds", "2", "--out", str(tmp_path / "out")]) == 1

@@ -24,7 +24,7 @@ from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, KEY, ROOTS, SIZE, SPEC, RewardChain
+from tests.node.chain.reward_chain import ACCOUNTS, KEY, ROOTS, SIZE, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 

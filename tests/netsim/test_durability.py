@@ -19,7 +19,7 @@ from netsim.engine.faults import Plan
 from netsim.replicas import holder
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN, TURN_MS, Fickle, Forgetful, lot
 from netsim.replicas.census import Census, poisson_bounds
-from netsim.replicas.durability import DurabilityStage, InvalidOptionsError, stage
+from netsim.replicas.durability import InvalidOptionsError, stage
 from netsim.replicas.holder import Disk, corrupt, replica
 from netsim.replicas.loss import YEAR_MS
 from netsim.replicas.loss_estimate import loss_numbers
@@ -30,25 +30,11 @@ from node.overlay.machine import Rejected
 from node.overlay.replica_protocol.host_messages import Repaired, ReplicaDamaged
 from node.overlay.replicas import challenges
 from node.overlay.replicas.custody import HOUR_MS
+from tests.netsim.durability_stages import build_stage, simulate
 
 DAY_MS = 24 * HOUR_MS
 TRUE = {"liars": 0}
 QUIET = {"departures": 0, "chunks": 12, "challenge_h": 6, **TRUE}
-
-
-def build_stage(nodes: int, days: int, seed: int = 1, **options: float) -> tuple[DurabilityStage, int]:
-    """Return a stage and the time at which its run ends. It has three copies by default, which run fastest."""
-    texts = {key: str(value) for key, value in {"copies": REPLICAS, **options}.items()}
-    what = recipe(named("durability"), nodes, seed, days * 24 * 60, texts, Plan())
-    built = stage(what)
-    return built, built.world.now + what.duration_ms
-
-
-def simulate(nodes: int, days: int, seed: int = 1, **options: float) -> DurabilityStage:
-    """Run a stage with its checks and return it."""
-    built, end = build_stage(nodes, days, seed, **options)
-    built.broken = judge(built.world, end, built.checks)
-    return built
 
 
 def copies(census: Census) -> list[int]:

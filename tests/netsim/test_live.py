@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netsim.results.live import BARS, POINTS, Curve, format_duration
-from tests.netsim.test_cli import ROOT
+from tests.netsim.command_lines import ROOT
 
 RUNS = {
     "bootstrap": ("--nodes 20 --minutes 20", "mean peer directory completeness", " %"),

@@ -16,7 +16,7 @@ from netsim.replicas.loss import ACCURACY, YEAR_MS, Cheating, Hazard, LossModel,
 from netsim.replicas.loss_estimate import loss_numbers, weigh_loss
 from netsim.replicas.population import DAY_MS
 from node.network_spec.storage_terms import DEFAULT_STORAGE
-from tests.netsim.test_durability import build_stage, simulate
+from tests.netsim.durability_stages import build_stage, simulate
 
 OPEN = LossModel(29, 5, Hazard(yearly_rate(20, 12), DAY_MS))
 

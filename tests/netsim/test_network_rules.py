@@ -1,16 +1,14 @@
 """Simulations take their consensus parameters (slots, epochs, leader rule) from options or from a network file."""
 
 import json
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.ids import Millis, NodeId
 from consensus.params import DEVNET, MAINNET, LeaderRule, validate_params
-from consensus.signing import KeyPair
 from netsim.__main__ import BROKE, HELD, main
 from netsim.engine.faults import Plan
 from netsim.explain import describe_option
@@ -20,35 +18,9 @@ from netsim.scenarios import SCENARIOS, named, recipe
 from node.exits import USAGE
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
-from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms, write_file
 from node.network_spec.parameters import PARAMETERS
 from node.overlay.replicas.custody import ReplicateLimits
-
-
-def network_file(
-    path: Path,
-    mode: Mode = Mode.SANDBOX,
-    rule: LeaderRule = LeaderRule.SORTITION,
-    slot_s: int = 60,
-    rules: int = 1,
-    adoption_era: int = 0,
-) -> Path:
-    """Write a network file with a custom slot length."""
-    author = KeyPair.from_seed(bytes(32))
-    usual = TIMINGS[mode]
-    vote_ms = usual.vote_ms if 3 * usual.vote_ms < 2_000 * slot_s else 600 * slot_s
-    timing = replace(usual, slot_s=slot_s, vote_ms=vote_ms, rank_ms=min(usual.rank_ms, (vote_ms - 1) // 6))
-    node = NodeId(author.public)
-    genesis = Genesis("ours", mode, node, Millis(1_767_225_600_000), timing, rule, (node,), 0, Carrier.TOR, rules=rules)
-    path.write_text(
-        write_file(
-            seal_terms(
-                NetworkTerms(genesis, int(bool(adoption_era)), genesis.created, (), adoption_era=adoption_era), author
-            ),
-            [],
-        )
-    )
-    return path
+from tests.netsim.network_files import network_file
 
 
 def test_defaults_are_mainnet_params_and_daemon_replication_limits() -> None:

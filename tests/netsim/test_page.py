@@ -14,7 +14,7 @@ from netsim.results.page import NAME, page, write
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS
 from tests.browser import browser
-from tests.netsim.test_cli import QUICK
+from tests.netsim.command_lines import QUICK
 
 pytestmark = pytest.mark.component
 

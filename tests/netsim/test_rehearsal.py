@@ -13,7 +13,7 @@ from netsim.__main__ import main
 from netsim.rehearsal import NODES, Rehearsal, RehearsalResult, rehearse
 from node.net.host import Host
 from node.overlay.feeds.reconcile import Reconciler
-from tests.netsim.test_cli import ROOT
+from tests.netsim.command_lines import ROOT
 
 pytestmark = pytest.mark.component
 

@@ -20,7 +20,7 @@ from netsim.replicas.population import lifetime_ms
 from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from netsim.whatif import WHOLE, NetworkDescription, Part, deviations, example, lost_by_formula, parts, read
-from tests.netsim.test_network_rules import network_file
+from tests.netsim.network_files import network_file
 
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
 

@@ -17,7 +17,7 @@ from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, Si
 from node.wallet.reconnect_phrase import pair
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
-from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.command_line import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component

@@ -1,11 +1,7 @@
 """Concurrent recorders, metadata commands and recovery in one data directory, without a daemon."""
 
-import os
 import signal
-import subprocess
-import sys
 from pathlib import Path
-from typing import Self
 
 import pytest
 import trio
@@ -13,46 +9,11 @@ import trio
 from node.exits import UNAVAILABLE
 from node.home.data_directory import Home
 from node.sessions.open_home import open_store
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.recorders import Recorder
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
-
-
-class Recorder:
-    """A recorder subprocess that records its standard input."""
-
-    def __init__(self, home: Path) -> None:
-        words = ["--home", str(home), "record", "--input", "-", "--chunk-bytes", "65536:131072"]
-        command = [sys.executable, "-m", "node", *words]
-        self.process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-        )
-        self.given = b""
-        self.give(1000)
-        assert self.process.stdout is not None
-        announcement = next(line for line in self.process.stdout if line.startswith(b"Recording session"))
-        self.session = announcement.split()[-1].decode()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        self.process.kill()
-        self.process.communicate()
-
-    def give(self, size: int) -> None:
-        """Feed the recorder `size` more random bytes."""
-        assert self.process.stdin is not None
-        data = os.urandom(size)
-        self.given += data
-        self.process.stdin.write(data)
-        self.process.stdin.flush()
-
-    def end(self) -> int:
-        """Close the recorder's input and return its exit status."""
-        self.process.communicate()
-        return self.process.returncode
 
 
 def test_recorders_and_commands_run_concurrently(recorded: str, home: Path, typed: Typed, tmp_path: Path) -> None:

@@ -5,9 +5,9 @@ import pytest
 from consensus.history.checkpoint_sync import sections
 from node.exits import UnavailableError
 from node.joining import checkpoint
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING, verify
-from tests.consensus.test_club import Club
-from tests.node.test_invitations import TERMS
+from tests.node.club_terms import TERMS
 
 pytestmark = pytest.mark.component
 

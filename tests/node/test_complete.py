@@ -21,7 +21,7 @@ from node.wallet.vault import open_vault, seal_vault
 from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
 from tests.node.backup.machines import files_in, flip_a_bit
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
 from tests.node.web.clients import bearer
 
 __all__ = ["home", "passphrase", "recorded", "typed"]

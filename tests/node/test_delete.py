@@ -20,7 +20,7 @@ from node.sessions.recording.journal_lock import recording_lock
 from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from pipeline.proofs.deletion import Cause
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, row_of, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -28,10 +28,6 @@ pytestmark = pytest.mark.component
 
 def files(home: Path) -> set[bytes]:
     return set(ChunkFiles(home / "chunks").digests())
-
-
-def row_of(typed: Typed, session: str) -> dict[str, Any]:
-    return next(row for row in typed("sessions")[1]["sessions"] if row["session"] == session)
 
 
 def test_delete_removes_chunks_and_keeps_signed_records(

@@ -11,7 +11,7 @@ import pytest
 
 from node.exits import CRASHED, NO, UNAVAILABLE, USAGE, CheckFailedError, UsageError
 from node.runtime.entrypoint import explain
-from tests.node.test_cli import home, passphrase, recorded, typed
+from tests.node.command_line import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 

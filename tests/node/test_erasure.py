@@ -4,14 +4,12 @@ import json
 import random
 import re
 import shutil
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 import pytest
 import trio
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -27,7 +25,6 @@ from node.sessions.parts import SNAPSHOT_TABLES
 from node.sessions.read_home import open_for_reading
 from node.store import Delete
 from node.store.index import KIND, HoldRelease, Index
-from node.store.index_entry import key_id
 from node.store.redo import LoggedStore
 from node.store.rows import decode, row_key
 from node.testbed.doubles.memory_store import MemoryStore
@@ -35,31 +32,16 @@ from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.deletion import Cause
 from pipeline.stores import NoSpaceError
-from tests.node.sessions.test_annotations import SECRETS, annotations_on
-from tests.node.sessions.test_catalog import call, held, network_with_storage_nodes, wait_until_replicated
-from tests.node.sessions.test_network import record, until
-from tests.node.test_cli import home, passphrase, typed
-from tests.node.test_delete import row_of
+from tests.node.carving import carve
+from tests.node.command_line import home, passphrase, row_of, typed
+from tests.node.sessions.networks import call, held, network_with_storage_nodes, record, until, wait_until_replicated
+from tests.node.sessions.stored_sessions import SECRETS, annotations_on
 from tests.pipeline.sessions import small
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 NOW = Millis(5)
 GONE, KEPT = SessionId(b"g" * 32), SessionId(b"k" * 32)
-
-
-def carve(masters, blobs):
-    """Decrypt every index body of up to 4 kB that occurs anywhere in the given bytes."""
-    index, plain = Index(masters), {}
-    heads = re.compile(b"|".join(re.escape(KIND + key_id(master)) for master in masters))
-    for blob in blobs:
-        for start in (match.start() for match in heads.finditer(blob)):
-            for end in range(start + 50, min(len(blob), start + 4000) + 1):
-                if blob[start : start + 33] in plain:
-                    break
-                with suppress(MalformedError):
-                    plain[blob[start : start + 33]] = index._open(blob[start:end]).update
-    return b"".join(plain.values())
 
 
 def on_disk(home):

@@ -9,9 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ids import Millis, NodeId
-from consensus.params import LeaderRule
-from consensus.signing import KeyPair
+from consensus.ids import NodeId
 from node.cli import parser
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
@@ -21,16 +19,11 @@ from node.joining.welcome import Welcome
 from node.net import loopback
 from node.net.contacts import MemberContact
 from node.net.swarm import PeerUnreachableError
-from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms
+from node.network_spec.network_file import Carrier, seal_terms
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
+from tests.node.club_terms import AUTHOR, GENESIS, ME, TERMS
 
-AUTHOR = KeyPair.from_seed(bytes(32))
-ME = NodeId(AUTHOR.public)
-GENESIS = Genesis(
-    "club", Mode.SANDBOX, ME, Millis(1), TIMINGS[Mode.SANDBOX], LeaderRule.SORTITION, (ME,), 0, Carrier.TOR
-)
-TERMS = NetworkTerms(GENESIS, 1, Millis(1), ())
 ONIONS = tuple(multiaddr(onion_of(bytes([n]) * 32)) for n in range(3))
 LINK = JoinLink(TERMS.network[:NETWORK_BYTES], Carrier.TOR, ONIONS)
 

@@ -26,7 +26,7 @@ from node.store import Delete, LegalHoldError
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component

@@ -1,10 +1,7 @@
 """The `network` commands, from creation to the second member: a new node needs only the network file."""
 
-import json
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,26 +21,13 @@ from node.tron.addresses import format_address
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault
 from node.web.settings.groups import HINTS
-from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.named_homes import Typed, typed
+from tests.node.network_spec.networks import PAYOUTS
+
+__all__ = ["typed"]
+
 
 pytestmark = pytest.mark.component
-
-Typed = Callable[..., tuple[int, dict[str, Any], str]]
-
-
-@pytest.fixture
-def typed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
-    """A function that runs a command with --json in a named data directory and returns (code, JSON, stderr)."""
-
-    def type_it(home: str, *words: str | Path) -> tuple[int, dict[str, Any], str]:
-        capsys.readouterr()
-        code = main(["--home", str(tmp_path / home), "--json", *map(str, words)])
-        output = capsys.readouterr()
-        return code, json.loads(output.out.splitlines()[-1]) if output.out else {}, output.err
-
-    for name in ("a", "b"):
-        assert type_it(name, "init", "--insecure-plaintext-keys")[0] == 0
-    return type_it
 
 
 def test_network_bootstraps_at_creators_onion_and_is_joined_by_file(typed: Typed, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from node.console import one_line
 from node.home.peer_names import PeerNames
 from node.ordinary_text import clean_line, fold_text, is_ordinary_line, normalise_text, validate_text
 from node.sharing.connections.guests import display_name
-from tests.node.test_cli import home, passphrase, recorded, typed
+from tests.node.command_line import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 

@@ -14,7 +14,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.wallet.pairing import CODE_LETTERS, Cost, Offer, new_code, seal
 from node.wallet.passphrases import unlock
-from tests.node.test_network_commands import Typed, typed
+from tests.node.named_homes import Typed, typed
 
 __all__ = ["typed"]
 pytestmark = pytest.mark.component

@@ -1,19 +1,16 @@
 """`play` and `export --playable`, for your own sessions and for a bundle that you were given."""
 
 import contextlib
-import io
-import json
 import os
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from consensus.signing import KeyPair
-from node.cli import main
+from tests.node.captured_commands import typed
 from tests.pipeline.films import encoded, recorded, tracks
 
 pytestmark = pytest.mark.component
@@ -36,14 +33,6 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         assert typed("init", "--home", "owner", "--passphrase-file", "own")[0] == 0
         assert typed("init", "--home", "auditor", "--insecure-plaintext-keys")[0] == 0
         yield folder
-
-
-def typed(*words: str) -> tuple[int, dict[str, Any], str]:
-    """Run a command and return its exit code, JSON output and stderr."""
-    out, err = io.StringIO(), io.StringIO()
-    with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-        code = main([*words, "--json"])
-    return code, json.loads(out.getvalue().splitlines()[-1]) if out.getvalue() else {}, err.getvalue()
 
 
 OWNER = ("--home", "owner", "--passphrase-file", "own")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.store.chunks.files import ChunkFiles
-from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.command_line import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component

@@ -19,8 +19,8 @@ from node.sessions.records import WRITTEN
 from node.store import Delete, Put
 from pipeline.clock import ClockSet
 from pipeline.proofs.manifest import Closer, Manifest, Signed
-from tests.node.alerts.test_busy_home import commit
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.alerts.stored_rows import commit
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component

@@ -18,7 +18,7 @@ from node.sessions.open_home import open_store
 from node.sessions.summaries import TABLE
 from node.store import Delete, Key, Put
 from tests.bench.sessions import BEGAN_MS, EVERY_MS, fill
-from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.command_line import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component

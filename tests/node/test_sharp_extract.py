@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from pipeline.video.boxes import split_fragment
-from tests.node.test_play import typed
+from tests.node.captured_commands import typed
 from tests.pipeline import visits
 from tests.pipeline.screencast import Screencast, pictures
-from tests.pipeline.test_sharp import CARD, OTHER, forged
+from tests.pipeline.sharpening import CARD, OTHER, forged
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr
 
 pytestmark = pytest.mark.component

@@ -6,8 +6,8 @@ from unittest.mock import ANY
 import pytest
 
 from tests import mongod
-from tests.node.store.test_mongo import url
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.store.mongo_homes import url
 
 __all__ = ["home", "passphrase", "recorded", "typed", "url"]
 pytestmark = pytest.mark.component

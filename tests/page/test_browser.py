@@ -13,10 +13,11 @@ from node.sessions.export.proof_page import page_with
 from node.sessions.onchain.voter_list import format_voter_list
 from pipeline.proofs.manifest import Incident
 from pipeline.proofs.remarks import Remarks
-from tests.browser import Browser, browser
-from tests.node.sharing.test_viewer import visit
+from tests.browser import browser
+from tests.node.sharing.served_viewer import visit
 from tests.page.build import PAGE
-from tests.page.test_trusted_voters import SHORT, VOTERS
+from tests.page.in_browser import wait_for_result
+from tests.page.short_bundles import SHORT, VOTERS
 from tests.pipeline.sessions import archived, retold, small
 from tests.system.waiting import awaited
 from tests.vectors.stored import FOLDER
@@ -24,17 +25,6 @@ from tests.vectors.stored import FOLDER
 pytestmark = pytest.mark.component
 
 ANCHORED = FOLDER / "anchored_v1"
-SHOWN = """const result = document.getElementById('result')
-for (const details of result.querySelectorAll('details')) details.open = true
-return result.hidden ? '' : result.innerText"""
-
-
-async def wait_for_result(page: Browser, name: str) -> str:
-    """Wait until the page's result mentions `name`, and return its text with the details unfolded."""
-    with trio.fail_after(90):
-        while name not in (text := str(await page.run(SHOWN))):
-            await trio.sleep(0.1)
-    return text
 
 
 async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: Path) -> None:

@@ -33,17 +33,17 @@ from pipeline.sealing.seal import SessionKeys, seal_into
 from pipeline.stream import Stream
 from tests.browser import Browser, browser
 from tests.page.build import NODE, PAGE
+from tests.page.in_browser import shows, unlock, until
 from tests.page.recordings import WIDE, padded_desktop
-from tests.page.test_page import call_page
-from tests.page.test_playback import shows, unlock, until
+from tests.page.verifiers import call_page
 from tests.pipeline import excerpts
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.excerpts import PHRASE, Sample, altered, disclosures, resealed, sample
 from tests.pipeline.packagings import playable, zipped
 from tests.pipeline.sessions import archived, retold
 from tests.pipeline.speaker import sound_server
+from tests.system.accessibility import AXE, AXE_VIOLATIONS
 from tests.system.scenes import LOWER, SCROLLED
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.vectors.stored import FOLDER, vector
 
 HEADLINE = "Excerpt: 0:10 to 0:20, 0:40 to 0:50 of 1:00, unchanged"

@@ -10,7 +10,7 @@ from node.cli import main
 from node.home.data_directory import Home
 from pipeline.proofs.link_guests import LINK_CAVEAT, link_guest_incident
 from pipeline.proofs.manifest import Participant, Role, consent
-from tests.page.test_page import verify_with_both
+from tests.page.verifiers import verify_with_both
 from tests.pipeline.sessions import archived, retold, small
 
 pytestmark = pytest.mark.component

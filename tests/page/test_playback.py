@@ -4,7 +4,6 @@ import json
 import re
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -12,50 +11,19 @@ import trio
 from node.sessions.export.proof_page import page_beside, page_with
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
-from tests.browser import BY_ID, Browser, browser
+from tests.browser import Browser, browser
+from tests.page.in_browser import BACKSPACE, ENTER, shows, unlock, until
 from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop, slow_start
 from tests.pipeline.packagings import PHRASE, playable, zipped
 from tests.pipeline.sessions import small
-from tests.system.scenes import LOWER, SCROLLED, TOLERANCE, UPPER, Scene
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
-from tests.system.waiting import awaited
+from tests.system.accessibility import AXE, AXE_VIOLATIONS
+from tests.system.scenes import LOWER, SCROLLED, UPPER
 
 pytestmark = pytest.mark.system
 
-ENTER, BACKSPACE = "\ue007", "\ue003"
 LABEL = "Call with Ann"
-PIXELS = """const context = document.querySelector('#picture.tiled canvas')?.getContext('2d')
-const at = (x, y) => [...context.getImageData(x, y, 1, 1).data]
-return context && !document.getElementById('video').seeking ? [at(2, 2), at(450, {0} + 60), at(450, {0} + 61)] : null"""
 
 session = cache(shared_desktop)
-
-
-async def until(page: Browser, expression: str) -> Any:
-    try:
-        return await awaited(f"true value of {expression}", lambda: page.run(f"{BY_ID} return {expression}"))
-    except AssertionError as error:
-        error.add_note((await page.run("return document.getElementById('watch').innerText"))[:500])
-        raise
-
-
-async def unlock(page: Browser, phrase: str = PHRASE) -> None:
-    await page.says("Passphrase, which")
-    await page.press("#passphrase")
-    await page.type(phrase + ENTER)
-
-
-async def shows(page: Browser, scene: Scene) -> None:
-    """Wait for a scene's colour, and for the hard edge of its blue bar, which only the lossless tiles have."""
-
-    async def is_shown() -> bool:
-        if not (pixels := await page.run(PIXELS.format(scene.tops[0]))):
-            return False
-        border, bar, below = pixels
-        is_scene = all(abs(border[at] - value) < TOLERANCE for at, value in enumerate(scene.colour))
-        return is_scene and (bar[2], below[2]) == (238, 0)
-
-    await awaited(f"sharp picture of {scene}", is_shown)
 
 
 async def check_report(page: Browser) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from node.web.pages.i18n import Localizer
 from node.web.playback.sentences import Sentences
-from tests.node.web.test_trail import ANN, SENTENCES
+from tests.node.web.trail_sentences import ANN, SENTENCES
 from tests.page.build import NODE, ROOT
 
 pytestmark = pytest.mark.component

@@ -26,8 +26,8 @@ from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeBound, compare_times
 from pipeline.proofs.timestamps import OPENING, RecordKind, Timestamp, Timestamps
 from tests.browser import browser
 from tests.page.build import PAGE
-from tests.page.test_browser import wait_for_result
-from tests.page.test_page import call_page
+from tests.page.in_browser import wait_for_result
+from tests.page.verifiers import call_page
 from tests.pipeline.authorities import CA, TIME_STAMPING, WEB_SERVER, certify, openssl, signed_again, stamp
 from tests.pipeline.packagings import zipped
 from tests.pipeline.sessions import Made, archived, replaced, retold, small

@@ -1,32 +1,20 @@
 """A bundle that starts at recent voters verifies only with a list or fingerprint, in the command and the page alike."""
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from consensus.history.trusted_voters import shorten
 from consensus.ids import Digest
-from consensus.records import pack
-from node.chain.evidence import read_evidence
 from node.cli import main
-from node.sessions.onchain.verdict import first_voters
 from node.sessions.onchain.voter_list import format_voter_list
-from pipeline.proofs.archive import ANCHORS, entries
-from tests.page.test_page import call_page
-from tests.pipeline.sessions import archived
+from tests.page.short_bundles import SHORT, VOTERS, WHOLE
+from tests.page.verifiers import call_page
 from tests.vectors.stored import FOLDER
 
 pytestmark = pytest.mark.component
 
 NETWORK = FOLDER / "anchored_v1" / "network"
-WHOLE = (FOLDER / "anchored_v1" / "bundle.tar").read_bytes()
-PARTS = {entry.name: bytes(entry.data) for entry in entries(memoryview(WHOLE))}
-EVIDENCE = read_evidence(PARTS[ANCHORS])
-SHORT_ANCHORS = pack(replace(EVIDENCE, chain=shorten(EVIDENCE.chain, EVIDENCE.chain.hand_overs)))
-SHORT = archived(PARTS | {ANCHORS: SHORT_ANCHORS})
-VOTERS = first_voters(SHORT_ANCHORS)
 OTHERS = Digest(bytes(32))
 
 

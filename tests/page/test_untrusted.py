@@ -17,7 +17,7 @@ from pipeline.proofs.bundle import HEAD_FAULTS_MAX
 from pipeline.proofs.manifest import Incident
 from tests.page.build import ROOT
 from tests.page.fuzz import PARTS, floods, mutated
-from tests.page.test_page import SOUND, changed_field, verify_with_both
+from tests.page.verifiers import SOUND, changed_field, verify_with_both
 from tests.pipeline.packagings import zipped, zipped_wide
 from tests.pipeline.sessions import STARTED, archived, retold
 

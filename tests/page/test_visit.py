@@ -22,8 +22,8 @@ from pipeline.proofs.visit import CHAT_LISTED_BYTES, GAPS_LISTED, RECORD_BYTES_M
 from pipeline.video.boxes import frame
 from tests.browser import browser
 from tests.page.build import PAGE
-from tests.page.test_browser import wait_for_result
-from tests.page.test_page import call_page, changed_field
+from tests.page.in_browser import wait_for_result
+from tests.page.verifiers import call_page, changed_field
 from tests.pipeline.visits import GUEST, NETWORK, OWNER, STARTED, block, chat, encoded, joined, receipt, visit
 from tests.vectors.stored import vector
 

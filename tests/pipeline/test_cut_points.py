@@ -22,9 +22,9 @@ from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Fragment, Stream
 from pipeline.video import boxes, fmp4
 from pipeline.video.playback import RecordedStream, movie
+from tests.pipeline.recorded_sessions import DATA, VIDEO, disk, plain, valid_manifest
 from tests.pipeline.screencast import Screencast, pictures
 from tests.pipeline.sessions import STARTED, keys, recording, script, steady, terms
-from tests.pipeline.test_session import DATA, VIDEO, disk, plain, valid_manifest
 
 __all__ = ["disk"]
 

@@ -13,7 +13,7 @@ from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.sources.encoding.still_frames import StillFrames
 from pipeline.sources.messages import Flag
 from pipeline.sources.source import Picture
-from tests.pipeline.test_tiles import Recording
+from tests.pipeline.tile_recordings import Recording
 
 WIDTH, HEIGHT = 400, 320
 

@@ -3,7 +3,6 @@
 import itertools
 import json
 import os
-import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -15,17 +14,16 @@ from trio.testing import MockClock
 
 from consensus.ids import Digest, Millis
 from consensus.records import unpack
-from pipeline.proofs.bundle import verify
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Head, Manifest, Signed
 from pipeline.sealing import recovery
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, find, recover
-from pipeline.sealing.restore import stream_bytes
 from pipeline.sealing.sealed_file import Flags
 from pipeline.sealing.writer import _SealJob
 from pipeline.session import RecordingParams, SessionNotClosedError, Source, SourceLostError, record
 from pipeline.stores import NoSpaceError
 from pipeline.stream import Fragment, Piece, Stream
+from tests.pipeline.recorded_sessions import DATA, VIDEO, disk, plain, valid_manifest
 from tests.pipeline.sessions import (
     STARTED,
     Disk,
@@ -41,30 +39,7 @@ from tests.pipeline.sessions import (
 )
 from tests.vectors import make_session
 
-DATA = random.Random(5).randbytes(100_000)
-VIDEO = (Stream.VIDEO,)
-
-
-@pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Disk]:
-    """A simulated disk for a session, with thread jobs run inline."""
-    made = Disk(tmp_path)
-    with inline(), made.watched():
-        yield made
-
-
-def plain(disk: Disk, of: RecordingParams, stream: Stream = Stream.VIDEO) -> list[bytes]:
-    """Return the decrypted chunks of a stream."""
-    chunks = disk.ledger.chunks
-    return list(stream_bytes(of.opening, chunks, stream, of.secret, lambda chunk: disk.chunks.read(chunk.file)))
-
-
-def valid_manifest(disk: Disk) -> Manifest:
-    """Check that the session verifies without faults, and return its manifest."""
-    verdict = verify(disk.ledger.evidence(disk.chunks))
-    assert verdict.faults == ()
-    assert verdict.manifest
-    return verdict.manifest
+__all__ = ["disk"]
 
 
 async def recovered(disk: Disk, of: RecordingParams) -> Manifest:

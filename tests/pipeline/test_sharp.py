@@ -12,46 +12,19 @@ from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Encoder
 from pipeline.video import boxes, sharp_encoder
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import RecordedStream, movie
-from pipeline.video.sharp import SharpExport, TileReport, contains_tiles
+from pipeline.video.sharp import TileReport, contains_tiles
 from pipeline.video.spool import Spool
-from pipeline.video.tile_layer import TileLayer, encode_image
-from pipeline.video.tiles import UUID, Region, TileImage, TileUpdate, pack_update, payloads
+from pipeline.video.tile_layer import TileLayer
+from pipeline.video.tiles import UUID, payloads
 from pipeline.video.track_boxes import EMPTY_FRAME
 from tests.pipeline.films import since_opening, tone, tracks
+from tests.pipeline.numbered_videos import ENCODERS as OLD_ENCODERS
+from tests.pipeline.numbered_videos import duration_ms, numbered, numbers
 from tests.pipeline.screencast import Screencast, pictures
-from tests.pipeline.test_clips import ENCODERS as OLD_ENCODERS
-from tests.pipeline.test_clips import duration_ms, numbered, numbers
+from tests.pipeline.sharpening import CARD, OTHER, forged, sharpen
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, LINE, WIDTH, as_bgra, psnr, text_card
 
 pytestmark = pytest.mark.component
-
-CARD = as_bgra(text_card())
-OTHER = as_bgra(text_card(LINE[::-1]))
-WHOLE = Region(0, 0, WIDTH, HEIGHT)
-
-
-def sharpen(folder, video, span=None, *, others=(), chapters=(), gaps=()):
-    """Return the sharp video's file and the report."""
-    file = folder / "sharp.mp4"
-    with closing(Spool(folder)) as spool:
-        export = SharpExport(spool)
-        made = movie([RecordedStream(lambda: [video], gaps=gaps), *others], chapters, span, export)
-        file.write_bytes(b"".join(made.parts))
-    assert file.stat().st_size == made.size
-    return file, export.report
-
-
-def forged(shown, *periods):
-    """Return keyframes of the card, with a tile of another picture during some periods."""
-    cast = Screencast(WIDTH, HEIGHT)
-    cast.show(CARD, 100)
-    header, fragment, _ = boxes.split_fragment(cast.mp4())
-    first = fragment[len(EMPTY_FRAME) :]
-    keyframe = first[4 + int.from_bytes(first[:4]) :]  # without its update
-    lie = pack_update(0, TileUpdate(images=(TileImage(WHOLE, encode_image(shown)),)))
-    times = sorted({0, *(ms for period in periods for ms in period)})
-    starts = {since for since, _ in periods}
-    return header + b"".join(boxes.frame(1, ms, lie * (ms in starts) + keyframe, key=True) for ms in times)
 
 
 def test_sharp_video_keeps_sound_chapters_times_and_sizes(tmp_path):

@@ -10,8 +10,8 @@ from PIL import Image, ImageDraw
 
 from pipeline.sources.encoding.softening import SHARP_S
 from pipeline.sources.messages import RATE_MIN, UNLIMITED_LINK, Flag, link_code, link_rate
-from tests.pipeline.test_tiles import STEP_MS, Recording
 from tests.pipeline.textcard import as_bgra, monospace, psnr
+from tests.pipeline.tile_recordings import STEP_MS, Recording
 
 WIDTH, HEIGHT = 640, 368
 RATE = 30_000

@@ -11,11 +11,12 @@ import trio
 from consensus.blocks.block import GENESIS_PAYLOAD
 from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest
+from node.chain.contract_calls import open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.rows import MemoryRows
-from node.chain.execution.transactions import Transaction, read
+from node.chain.execution.transactions import Transaction, read, sign
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
@@ -83,3 +84,17 @@ async def served(chain: Served, *origins: str) -> AsyncIterator[str]:
         await nursery.start(server.run)
         yield f"http://{server.address}"
         nursery.cancel_scope.cancel()
+
+
+def send_opening(chain: Served, number: int, nonce: int) -> str:
+    """Open a session in the next block, and return the transaction hash."""
+    order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
+    return send_raw(chain, sign(SECRETS[0], SPEC.chain_id, nonce, order.to, order.data, order.gas))
+
+
+def send_raw(chain: Served, raw: bytes) -> str:
+    one = read(raw, SPEC.chain_id)
+    chain.mempool.learn(one.sender, *chain._account(one.sender))
+    chain.mempool.add(one, raw)
+    chain.block()
+    return "0x" + one.hash.hex()

@@ -10,7 +10,7 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.transactions import read, sign
 from node.chain.jsonrpc.views import RpcError
-from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served
+from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served, send_opening, send_raw
 
 pytestmark = pytest.mark.component
 
@@ -38,20 +38,6 @@ def rpc_error(chain: Served, method: str, *params: Any) -> RpcError:
 def opening(number: int) -> dict[str, str]:
     order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
     return {"from": ME, "to": ANCHORS, "data": "0x" + order.data.hex()}
-
-
-def send_opening(chain: Served, number: int, nonce: int) -> str:
-    """Open a session in the next block, and return the transaction hash."""
-    order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
-    return send_raw(chain, sign(SECRETS[0], SPEC.chain_id, nonce, order.to, order.data, order.gas))
-
-
-def send_raw(chain: Served, raw: bytes) -> str:
-    one = read(raw, SPEC.chain_id)
-    chain.mempool.learn(one.sender, *chain._account(one.sender))
-    chain.mempool.add(one, raw)
-    chain.block()
-    return "0x" + one.hash.hex()
 
 
 def chain_with_blocks(blocks: int) -> Served:

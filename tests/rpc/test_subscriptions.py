@@ -12,9 +12,8 @@ from hypothesis import strategies as st
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
 from node.chain.execution.genesis import ADDRESSES
-from tests.rpc.stage import Served, served
-from tests.rpc.test_calls import send_opening
-from tests.rpc.test_server import call, exchange, post
+from tests.rpc.raw_http import call, exchange, post
+from tests.rpc.stage import Served, send_opening, served
 from tests.system.waiting import PATIENCE_S
 from tests.websocket_client import websocket
 

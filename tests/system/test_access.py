@@ -22,11 +22,12 @@ from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import add, alerts, new_home, running
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 from tests.system.homes import typed
 from tests.system.link_guest import LIVE, STANDARD, TorWindow
-from tests.system.test_desk import Program, program
-from tests.system.test_link import folder, unused_home, watch
+from tests.system.links import folder, unused_home, watch
+from tests.system.programs import Program, program
+from tests.system.publication import published
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 from tests.windowed import windowed
@@ -42,14 +43,6 @@ async def two_homes(folder, private_tor):
     await typed(owner, "init", "--insecure-plaintext-keys")
     await typed(guest, "init", "--insecure-plaintext-keys")
     return owner, guest, Home(guest).node_id.read_text().strip()
-
-
-async def published(owner):
-    async def is_published():
-        await trio.sleep(1)
-        return (await typed(owner, "access"))["published"]
-
-    await awaited("published address", is_published)
 
 
 async def test_saved_machine_is_reached_with_a_node_key_and_a_client_key(folder, private_tor):

@@ -6,8 +6,7 @@ import sys
 import pytest
 
 from tests.system.booted import USER
-from tests.system.test_desktop_sessions import offline_server
-from tests.system.test_unattended_boot import HOME, OWN_MACHINE, PHRASE
+from tests.system.servers import HOME, OWN_MACHINE, PHRASE, offline_server
 from tests.system.waiting import awaited
 
 __all__ = ["offline_server"]

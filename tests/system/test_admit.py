@@ -7,9 +7,9 @@ import trio
 
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import typed
-from tests.system.test_closed_terminal import started
-from tests.system.test_desk import program
-from tests.system.test_link import folder, unused_home, watch
+from tests.system.links import folder, unused_home, watch
+from tests.system.programs import program
+from tests.system.terminals import started
 from tests.websocket_client import websocket
 
 __all__ = ["folder"]

@@ -16,9 +16,8 @@ from node.tor.onion import onion_of
 from node.tor.reachability import Reachability
 from pipeline.proofs.rights import CONTROL, Right
 from pipeline.sources.desktop import virtual_display
-from tests.node.sharing.test_desktop import KEYS, desktop_harness
-from tests.node.sharing.test_host_commands import Owner
-from tests.node.sharing.test_owner_view import arrive, asked, no_session_bus, viewed
+from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness
+from tests.node.sharing.owner_prompts import arrive, asked, no_session_bus, viewed
 from tests.system.indicator import click_button, indicator, until_marked
 from tests.system.waiting import awaited
 

@@ -18,7 +18,7 @@ from node.testbed.cli_runner import command
 from node.testbed.devnet import DevNode, devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed
-from tests.system.test_desk import Program, program
+from tests.system.programs import Program, program
 from tests.system.waiting import PATIENCE_S, within
 from tests.websocket_client import websocket
 

@@ -8,7 +8,7 @@ import pytest
 from node.sessions.recording.recorder import DesktopOptions
 from pipeline.sources.desktop import virtual_display
 from pipeline.stream import Stream
-from tests.system.test_selection import recording
+from tests.system.screens import recording
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,7 @@ import pytest
 
 from node.control.client import answers
 from node.store.reading import read_only
-from tests.node.test_beside import Recorder
+from tests.node.recorders import Recorder
 from tests.system.crash import answer, lucid
 from tests.system.homes import Homes
 

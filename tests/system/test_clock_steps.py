@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.test_beside import Recorder
+from tests.node.recorders import Recorder
 from tests.system.chaos import CLOCK
 from tests.system.homes import Homes, typed
 

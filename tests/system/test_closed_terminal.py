@@ -1,22 +1,17 @@
 """When the terminal of `record` or `share` closes in any way, the session is sealed and the command exits."""
 
-import os
-import pty
 import signal
-import sys
 import tempfile
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import trio
 
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed, typed_here
-from tests.system.waiting import within
+from tests.system.terminals import started
 
 pytestmark = pytest.mark.system
 
@@ -26,47 +21,6 @@ def home() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="ct-") as name:
         typed_here(Path(name), "init", "--insecure-plaintext-keys")
         yield Path(name)
-
-
-class Terminal:
-    """The test's end of a command's terminal or pipe."""
-
-    def __init__(self, process: trio.Process, stream: trio.lowlevel.FdStream) -> None:
-        self.process, self.stream, self.printed = process, stream, ""
-
-    async def until(self, text: str) -> None:
-        with within(lambda: f"no {text!r} in {self.printed!r}"):
-            while text not in self.printed:
-                more = b""
-                with suppress(trio.BrokenResourceError):  # a pty reports EOF as an error
-                    more = await self.stream.receive_some()
-                assert more, self.printed
-                self.printed += more.decode(errors="replace")
-
-    async def exit_code(self) -> int:
-        with within(lambda: f"still running after {self.printed!r}"):
-            return await self.process.wait()
-        raise AssertionError
-
-
-@asynccontextmanager
-async def started(home: Path, *words: str, how: str = "terminal") -> AsyncIterator[Terminal]:
-    """Run a command on its controlling terminal, on one that sends no SIGHUP, with SIGHUP ignored, or into a pipe."""
-    ours, theirs = os.pipe() if how == "pipe" else pty.openpty()
-    prefix = ["env", "--default-signal=HUP,QUIT", *(["--ignore-signal=HUP"] if how == "nohup" else [])]
-    prefix += ["setsid", "--ctty"] if how in {"terminal", "nohup"} else []
-    command = [*prefix, sys.executable, "-m", "node", "--home", str(home), *words]
-    with open(os.devnull, "rb") as nothing:
-        stdin = nothing.fileno() if how == "pipe" else theirs
-        process = await trio.lowlevel.open_process(command, stdin=stdin, stdout=theirs, stderr=theirs)
-    os.close(theirs)
-    try:
-        async with trio.lowlevel.FdStream(ours) as stream:
-            yield Terminal(process, stream)
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            await process.wait()
 
 
 async def is_sealed(home: Path) -> bool:

@@ -17,8 +17,8 @@ from trio_websocket import ConnectionClosed, HandshakeError, wrap_client_stream
 from node.sharing.protocol import SharingMessageKind
 from pipeline.sources.x11.display import open_display
 from tests.system.homes import Homes, typed
-from tests.system.test_desk import Program, program
-from tests.system.test_screen import MODE, paint_async, resizable, xrandr
+from tests.system.programs import Program, program
+from tests.system.screens import MODE, paint_async, resizable, xrandr
 from tests.system.waiting import awaited, within
 
 pytestmark = pytest.mark.system

@@ -20,10 +20,10 @@ from node.home.data_directory import Home, launcher_page
 from node.sharing.indicator.view import ARMING_S
 from node.wallet.new_home import create_home
 from pipeline.sources.desktop import virtual_display
-from tests.system import test_indicator_notifications as notifications
+from tests.system import notifications
+from tests.system.autostart import autostart, exit_code, home
 from tests.system.homes import typed_here
-from tests.system.test_indicator_notifications import click_notification, dunst, private_bus, until_displayed
-from tests.system.test_record_at_login import autostart, exit_code, home
+from tests.system.notifications import click_notification, dunst, private_bus, until_displayed
 from tests.system.waiting import awaited
 
 __all__ = ["home"]

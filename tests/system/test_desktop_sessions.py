@@ -5,7 +5,7 @@ import platform
 import re
 import shutil
 import sys
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,30 +23,13 @@ from node.updates import build, debian
 from tests.node.access.machine import Machine
 from tests.system.booted import ROOT, USER
 from tests.system.link_guest import LIVE
-from tests.system.test_unattended_boot import AS_OWNER, HOME, PHRASE, PREPARE, Server, server, tor_browser
+from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, offline_server, server, tor_browser
 from tests.system.waiting import awaited
 
-__all__ = ["server"]
+__all__ = ["offline_server", "server"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1200)]
 
-LOGIND = """
-pwconv  # PAM refuses an account without a shadow entry
-cd /lib/systemd/system
-cp dbus.socket dbus.service user.slice user-runtime-dir@.service user@.service /run/units
-printf '[Service]\\nBusName=org.freedesktop.login1\\nExecStart=/lib/systemd/systemd-logind\\n' \\
-    >/run/units/systemd-logind.service
-systemctl daemon-reload
-systemctl start dbus.service
-systemctl start systemd-logind.service
-"""
-BOB = """
-useradd --create-home --shell /bin/bash bob
-echo 'bob:a password' | chpasswd
-echo 'bob hard nproc 200' >>/etc/security/limits.conf
-echo 'LC_PAPER=C.UTF-8' >>/etc/default/locale
-echo 'export FROM_PROFILE=yes' >>~bob/.profile
-"""
 UPLOAD = """
 from pathlib import Path
 from node.sharing.files.transfer_storage import PartialUpload
@@ -62,16 +45,6 @@ printf '[Service]\\nExecStart=-/bin/sh\\nStandardInput=socket\\nUser=bob\\n' >lu
 systemctl daemon-reload
 """
 OPTIONS = ("--home", HOME, "--passphrase-file", PHRASE)
-
-
-@pytest.fixture
-def offline_server(tmp_path):
-    with ExitStack() as stack:
-        made = Server(tmp_path, stack)
-        made.container.run("sh", "-euc", PREPARE + LOGIND + BOB, "sh", "DisableNetwork 1\n")
-        yield made
-        print(made.container.run("sh", "-c", f"cat /var/log/access {HOME}/crash.txt || true"), made.container.log())
-        assert not made.path(f"{HOME}/crash.txt").exists()
 
 
 @asynccontextmanager

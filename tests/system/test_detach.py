@@ -12,8 +12,8 @@ import trio
 from node.home.data_directory import Home
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import command, typed
-from tests.system.test_closed_terminal import Terminal
-from tests.system.test_link import folder, unused_home
+from tests.system.links import folder, unused_home
+from tests.system.terminals import Terminal
 from tests.system.waiting import within
 
 __all__ = ["folder"]

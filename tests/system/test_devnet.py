@@ -4,8 +4,6 @@ import os
 import shutil
 import signal
 import sys
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,17 +12,14 @@ import trio
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.child import child
+from tests.system.devnets import folder
 from tests.system.homes import connected, poll_until, typed
 from tests.system.waiting import PATIENCE_S
 
+__all__ = ["folder"]
+
+
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """A directory with a short path, because socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="dn-") as name:
-        yield Path(name)
 
 
 async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path) -> None:

@@ -10,9 +10,9 @@ from hypercorn.trio import serve
 from node.web.middleware import SecurityMiddleware
 from tests.browser import browser, downloaded
 from tests.node.web.clients import PHRASE
-from tests.node.web.test_excerpts import recorded
-from tests.page.test_playback import unlock, until
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.node.web.served_recording import recorded
+from tests.page.in_browser import unlock, until
+from tests.system.accessibility import AXE, AXE_VIOLATIONS
 
 pytestmark = pytest.mark.system
 HEADLINE = "Excerpt: 1:00 to 1:10, 1:30 to 2:00 of 3:00"

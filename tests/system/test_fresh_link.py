@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 import httpx
 import pytest
 
-from tests.system.test_desk import program
-from tests.system.test_link import folder, unused_home, watch
+from tests.system.links import folder, unused_home, watch
+from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S
 from tests.websocket_client import websocket
 

@@ -21,8 +21,8 @@ from node.net.transfer import PROTOCOL
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import DevNode, devnet
 from tests.node.libp2p.attacker import Attacker
-from tests.node.libp2p.test_yamux import ACK, FIN, SYN, WINDOW, frame
-from tests.node.libp2p.test_yamux import PING as YAMUX_PING
+from tests.node.libp2p.yamux_frames import ACK, FIN, SYN, WINDOW, frame
+from tests.node.libp2p.yamux_frames import PING as YAMUX_PING
 from tests.node.net.swarms import keys_of
 from tests.system.homes import connected
 

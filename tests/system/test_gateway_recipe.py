@@ -19,7 +19,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display, x_server
 from tests.node.access.application_guest import ENTER, RESTART, visiting
 from tests.node.access.machine import PASSWORD, alerts, logged, new_home
-from tests.node.access.test_visits import processes_with, verified
+from tests.node.access.visits import processes_with, verified
 from tests.reservations import free_port
 from tests.system.enclosed import _hand_over
 from tests.system.homes import typed

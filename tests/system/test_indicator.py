@@ -29,8 +29,8 @@ from tests.system.indicator import (
     owner_desktop,
     until_marked,
 )
-from tests.system.test_screen import MODE, resizable, xrandr
-from tests.system.test_wayland import session
+from tests.system.screens import MODE, resizable, xrandr
+from tests.system.sway import session
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool

@@ -13,10 +13,11 @@ from node.sharing.host.owner_view import NO_INDICATOR
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.desktops.real.gnome import GnomeOwner, real_gnome
+from tests.node.tor.road import no_network
 from tests.system.homes import typed
 from tests.system.indicator import enabled_button, indicator
-from tests.system.test_desk import Program, folder, program
-from tests.system.test_share_portal import home, no_network, unlocking, visiting
+from tests.system.portal_guest import home, unlocking, visiting
+from tests.system.programs import Program, folder, program
 from tests.system.waiting import awaited
 
 __all__ = ["folder", "home", "no_network"]

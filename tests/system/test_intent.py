@@ -13,11 +13,11 @@ from node.sharing.input.input_stream import RESUME_S
 from node.testbed.cli_runner import command
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator
-from tests.system.test_desk import folder, program
-from tests.system.test_rdp import GuestScreen
+from tests.system.programs import folder, program
+from tests.system.rdp_guest import GuestScreen
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
 from tests.windowed import windowed, xdotool

@@ -3,10 +3,8 @@
 import json
 import re
 import signal
-import sys
-import tempfile
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from html import unescape
 from pathlib import Path
 
@@ -14,66 +12,25 @@ import httpx
 import pytest
 import trio
 
-from node.exits import CommandError
 from node.home.data_directory import Home
-from node.jobs.directory import stop_job, stored_jobs
 from node.sharing.links.link import read_link
 from node.web.accounts import Accounts
-from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.node.web.clients import csrf_of
-from tests.reservations import free_port
-from tests.system.homes import Homes, poll_until, typed, typed_here
+from tests.system.accessibility import check_page
+from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, indicator
-from tests.system.test_link import watch
-from tests.system.test_pages import check_page
+from tests.system.links import watch
+from tests.system.standalone_node import EXPORT_PHRASE, VAULT_PHRASE, daemon, folder, standalone, with_web_ui
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 
-__all__ = ["no_network"]
+__all__ = ["folder", "no_network"]
 pytestmark = pytest.mark.system
 
 TAB, ENTER = "\ue004", "\ue007"
-VAULT_PHRASE = "correct horse battery"
-EXPORT_PHRASE = "a phrase for the auditor"
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="jb") as name:  # short, because socket paths are limited to 107 bytes
-        homes = Path(name)
-        (homes / "phrase").write_text(VAULT_PHRASE)
-        yield homes
-        for jobs in homes.glob("*/jobs"):  # jobs outlive their daemon
-            for job in stored_jobs(jobs):
-                with suppress(CommandError):
-                    stop_job(jobs, job.id)
-
-
-def standalone(folder: Path, name: str, torrc: str = "") -> Home:
-    """Create a data directory with an encrypted vault and no network."""
-    home = Home(folder / name)
-    typed_here(home.path, "init", "--passphrase-file", str(folder / "phrase"))
-    home.torrc.write_text(torrc)
-    return with_web_ui(home)
-
-
-def with_web_ui(home: Home) -> Home:
-    home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
-    return home
-
-
-@asynccontextmanager
-async def daemon(home: Home, display: str) -> AsyncIterator[Child]:
-    """Run a daemon on a desktop. Only the daemon is told where the passphrase is."""
-    words = ["run", "--standalone", "--home", str(home.path), "--passphrase-file", str(home.path.parent / "phrase")]
-    with home.log.open("ab") as log:
-        command = ["env", f"DISPLAY={display}", sys.executable, "-P", "-m", "node", *words]
-        async with child(command, stderr=log.fileno(), ending=signal.SIGTERM) as running:
-            await poll_until(home.path, lambda status: status["web"] is not None)
-            yield running
 
 
 def sign_in_link(home: Home) -> str:

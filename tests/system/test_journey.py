@@ -2,10 +2,6 @@
 and gets everything back on a new computer. They use a mouse and a keyboard, and no page shows them anything technical.
 """
 
-import re
-import tempfile
-import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,36 +10,18 @@ from PIL import ImageColor
 
 from node.control.client import answers, stop_daemon
 from node.home.data_directory import Home
-from node.home.settings import SETTINGS
-from node.wallet.new_home import unlock_home
-from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code
-from tests.reservations import free_port
-from tests.showcase import HOUR_MS, VISITS, store_visits
-from tests.system.test_jobs import EXPORT_PHRASE, folder
-from tests.system.test_launcher import ENTER, PHRASE, TAB, launched
-from tests.system.test_pages import check_page
+from tests.showcase import VISITS
+from tests.system.first_run import ENTER, PHRASE, TAB, TECHNICAL, launched, new_computer, other_disk, sees, set_up
+from tests.system.standalone_node import EXPORT_PHRASE, folder
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["folder", "no_network"]
+__all__ = ["folder", "no_network", "other_disk"]
 pytestmark = pytest.mark.system
 
-TECHNICAL = re.compile(
-    "|".join(
-        [
-            r"(?<![0-9a-z])(?=[0-9]*[a-f])[0-9a-f]{8,}(?![0-9a-z])",
-            *(re.escape(spec.path) for spec in SETTINGS.values()),
-            *(key for key in SETTINGS if "_" in key),
-            r"lucid-node|sudo |config\.toml| --[a-z]|\b(?:status|HTTP) \d{3}",
-            r"(?i:\b(?:chunks?|epochs?|replicas?|TOTP|daemon|Merkle)\b)",
-        ]
-    )
-)
-VISIBLE = """const all = [...document.querySelectorAll("input:not([type=checkbox], [type=radio])")]
-return [document.title, document.body.innerText, ...all.filter(one => one.checkVisibility()).map(one => one.value)]"""
 DESKTOP_COLOURS = """const pictures = [...document.querySelectorAll(".session img")]
 if (!pictures.every(one => one.complete && one.naturalWidth)) return null
 return pictures.map(picture => {
@@ -55,53 +33,11 @@ LAST_WEEK = 4
 NOTE = "call at 2:36\u202fPM"
 
 
-@pytest.fixture
-def other_disk() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="disk-", dir="/dev/shm") as name:
-        (Path(name) / "My Passport").mkdir()
-        yield Path(name)
-
-
 @pytest.mark.parametrize(
     "text", ["Session 3f9a62c01b7e", "store.retention", "chunks_addressing backup_to", "run lucid-node", "status 400"]
 )
 def test_the_scan_recognises_technical_text(text: str) -> None:
     assert TECHNICAL.search(text)
-
-
-async def sees(tab: Browser, words: str) -> None:
-    """Wait for a text, and check that its page is accessible and plain. A closed fold is not part of the text."""
-    await check_page(tab, words)
-    assert TECHNICAL.findall("\n".join(await tab.run(VISIBLE))) == [], words
-
-
-def new_computer(folder: Path, name: str, torrc: str) -> Home:
-    home = Home(folder / name)
-    home.path.mkdir(mode=0o700)
-    home.settings.write_text(f'[web]\nlisten = "127.0.0.1:{free_port()}"\n')
-    home.torrc.write_text(torrc)
-    return home
-
-
-async def set_up(tab: Browser, home: Home) -> str:
-    """Create the keys and the account, and return its secret. Meanwhile a week of sessions appears."""
-    await sees(tab, "Welcome to Lucid")
-    await tab.send("/setup/create", passphrase=PHRASE, again="mistyped phrase")
-    await sees(tab, "The two passphrases differ.")
-    assert await tab.run("return [location.pathname, document.activeElement.name]") == ["/setup", "again"]
-    await tab.send("/setup/create", passphrase=PHRASE, again=PHRASE)
-    await sees(tab, "Back up your keys")
-    now = time.time_ns() // 1_000_000
-    await store_visits(home, unlock_home(home, PHRASE), [now - HOUR_MS * hours for hours in (3, 5, 26, 50, 24 * 7)])
-    await tab.press(label="Back up later, on the Keys page")
-    await sees(tab, "Create your account")
-    secret = await tab.run("return document.getElementById('totp').textContent")
-    code = code_at(secret, int(time.time()) // STEP_S)
-    await tab.send("/setup/account", name="ann", passphrase=PHRASE, again=PHRASE, code=code)
-    await sees(tab, "Save your recovery codes")
-    await tab.press("main button")
-    await sees(tab, "5 recordings have no second copy yet")
-    return secret
 
 
 async def share(tab: Browser) -> None:

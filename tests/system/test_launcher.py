@@ -1,13 +1,8 @@
 """The application menu: first-run set-up, quitting and unlocking in a real browser, and sharing."""
 
-import os
-import stat
 import sys
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 import trio
@@ -21,40 +16,15 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.reservations import free_port
+from tests.system.accessibility import check_page
+from tests.system.first_run import ENTER, PHRASE, TAB, launched
 from tests.system.homes import typed
 from tests.system.indicator import click_button
-from tests.system.test_jobs import folder
-from tests.system.test_pages import check_page
+from tests.system.standalone_node import folder
 from tests.system.waiting import PATIENCE_S, awaited
 
 __all__ = ["folder", "no_network"]
 pytestmark = pytest.mark.system
-
-PHRASE = "a long passphrase"
-TAB = "\ue004"
-ENTER = "\ue007"
-
-
-@asynccontextmanager
-async def launched(home: Home, tab: Browser, folder: Path, display: str = ":4321") -> AsyncIterator[None]:
-    """Run the launcher without a terminal, and show in the tab what it passes to the user's browser."""
-    handed = folder / "handed"
-    handed.unlink(missing_ok=True)
-    program = folder / "browser"
-    program.write_text(f'#!/bin/sh\nprintf %s "$*" > {handed}.new && mv {handed}.new {handed}\n')
-    program.chmod(0o755)
-    desktop = ["-u", "LUCID_PASSPHRASE_FILE", f"BROWSER={program}", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
-    desktop.append(f"XDG_CONFIG_HOME={folder}/config")  # setting up backups adds an autostart entry
-    command = ["env", *desktop, sys.executable, "-m", "node", "--home", str(home.path), "open"]
-    async with child(command, stderr=2) as launcher:
-        await awaited("browser", handed.exists)
-        page = Path(urlsplit(handed.read_text()).path)
-        assert handed.read_text() == (folder / "lucid" / "open.html").as_uri(), "the command line has no secret"
-        assert stat.S_IMODE(os.stat(page).st_mode) == 0o600
-        await tab.show(page)
-        yield
-        with trio.fail_after(PATIENCE_S):
-            assert await launcher.wait() == 0
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.system.crash import answer, lucid
+from tests.system.devnets import TIMING, printed
 from tests.system.homes import Homes, poll_until, typed
-from tests.system.test_voters import TIMING, printed
 
 pytestmark = pytest.mark.system
 

@@ -18,7 +18,7 @@ from pipeline.video.track_boxes import EMPTY_FRAME
 from tests.pipeline.screencast import pictures
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, as_bgra, psnr, text_card
 from tests.system.crash import answer, lucid
-from tests.system.test_screen import SCREEN, _ready, capture_during, decoded
+from tests.system.screens import SCREEN, _ready, capture_during, decoded
 
 __all__ = ["_ready"]  # this module needs the same tools
 

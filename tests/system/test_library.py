@@ -20,10 +20,10 @@ from node.web.accounts import Accounts
 from node.web.session_pages.chosen import CHOSEN_MAX
 from pipeline.proofs.fingerprint import fingerprint
 from tests.node.web.clients import csrf_of
-from tests.node.web.test_request_log import logged
+from tests.node.web.feeds import logged
 from tests.showcase import VISITS, guest_keys, label_visits, recent_starts, store_visits
 from tests.system.homes import typed
-from tests.system.test_jobs import EXPORT_PHRASE, daemon, folder, standalone
+from tests.system.standalone_node import EXPORT_PHRASE, daemon, folder, standalone
 
 __all__ = ["folder"]
 pytestmark = pytest.mark.system

@@ -19,7 +19,7 @@ from pipeline.sources import sound
 from pipeline.stream import Fragment
 from tests.node.sharing.linked import OWNER, linked_desktop
 from tests.system.link_guest import BLUE, LIVE, RED, STANDARD, WITHOUT_WASM, visiting
-from tests.system.test_desk import MEASURE_PITCH
+from tests.system.programs import MEASURE_PITCH
 from tests.system.waiting import awaited
 from tests.viewer.build import VIEWER
 from tests.windowed import windowed

@@ -12,7 +12,7 @@ import pytest
 
 from node.control.client import answers
 from node.net.presence import TWIN_MS
-from tests.node.test_beside import Recorder
+from tests.node.recorders import Recorder
 from tests.node.tor.road import no_network
 from tests.system.crash import answer, lucid
 from tests.system.homes import Homes

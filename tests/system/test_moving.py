@@ -9,8 +9,8 @@ import trio
 
 from node.health.finality import is_waiting
 from tests.reservations import free_port
+from tests.system.devnets import TIMING
 from tests.system.homes import TOGETHER_S, Homes, Reply, poll_until, typed
-from tests.system.test_voters import TIMING
 from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.wall_clock]

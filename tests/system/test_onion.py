@@ -8,7 +8,7 @@ import pytest
 
 from tests.node.tor.conftest import PrivateTor
 from tests.system.homes import Homes, typed
-from tests.system.test_torfaults import check_onion_responds
+from tests.system.publication import check_onion_responds
 
 pytestmark = pytest.mark.system
 

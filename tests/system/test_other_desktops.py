@@ -16,11 +16,12 @@ from pipeline.sources.rectangles import Rect
 from tests.desktops.desktop import BACKGROUND, MONITORS, Click, Desktop
 from tests.desktops.real.others import real_kwin, real_kwin_5, real_labwc
 from tests.injecting import ASCII, CLICK, send
+from tests.node.tor.road import no_network
 from tests.system.homes import typed
-from tests.system.test_desk import folder
-from tests.system.test_portal import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
-from tests.system.test_screen import CapturedStream, _ready, capture_during, near
-from tests.system.test_share_portal import home, no_network, unlocking
+from tests.system.portal_guest import home, unlocking
+from tests.system.portal_user import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
+from tests.system.programs import folder
+from tests.system.screens import CapturedStream, _ready, capture_during, near
 from tests.system.waiting import awaited
 
 __all__ = ["_ready", "folder", "home", "no_network", "user"]

@@ -11,9 +11,8 @@ from node.home.data_directory import Home
 from node.web.accounts import Accounts
 from tests.browser import browser
 from tests.reservations import free_port
+from tests.system.accessibility import check_page, submit
 from tests.system.homes import Homes, typed
-from tests.system.test_pages import check_page
-from tests.system.test_settings_page import submit
 
 pytestmark = pytest.mark.system
 

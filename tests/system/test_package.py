@@ -30,8 +30,7 @@ from tests.system.homes import Homes, poll_until, typed
 from tests.system.indicator import indicator
 from tests.system.link_guest import LIVE
 from tests.system.manual import ROOT
-from tests.system.test_desktop_sessions import LOGIND
-from tests.system.test_unattended_boot import AS_OWNER, HOME, PHRASE, server, tor_browser
+from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, server, tor_browser
 from tests.system.waiting import awaited
 
 __all__ = ["private_tor", "server"]

@@ -18,18 +18,15 @@ from node.web.accounts import Accounts
 from pipeline.sources.desktop import virtual_display
 from tests.browser import SIZE as DESKTOP
 from tests.browser import Browser, Firefox, browser, downloaded
-from tests.interop.js import PROGRAM
 from tests.node.web.clients import new_code
 from tests.reservations import free_port
+from tests.system.accessibility import AXE, AXE_VIOLATIONS, _until
 from tests.system.cards import card
 from tests.system.homes import Homes, typed
-from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
 
-AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
 LABEL = "<img src=x onerror=alert(1)>"
-AXE_VIOLATIONS = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
 AXE_COLOURS = AXE_VIOLATIONS.replace("run()", "run({runOnly: ['color-contrast', 'link-in-text-block']})")
 """Only the rules whose result depends on the colour scheme."""
 LOADED_MAX = 12, 150_000
@@ -177,13 +174,6 @@ async def _check_on_phone(tab: Browser, where: str, pages: list[str]) -> None:
     await tab.resize(*DESKTOP)
 
 
-async def check_page(tab: Browser, words: str) -> None:
-    """Wait for a text, and check that its page is accessible."""
-    await tab.says(words)
-    await _until(tab, "return document.readyState === 'complete'")
-    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
-
-
 async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.press(label="Sign in")
@@ -199,10 +189,6 @@ async def _check_player(tab: Browser, page: str) -> None:
     await tab.type("/recording started")
     await _until(tab, "return document.querySelectorAll('#events li').length === 1")
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
-
-
-async def _until(tab: Browser, holds: str) -> None:
-    await awaited(f"true value of {holds}", lambda: tab.run(holds))
 
 
 async def _check_auditor_link(tab: Browser, where: str, path: str) -> None:

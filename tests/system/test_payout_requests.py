@@ -15,7 +15,7 @@ from node.tron.addresses import format_address
 from node.web.accounts import Accounts
 from node.web.app import make_app
 from node.web.auth import RequestRateLimiter
-from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.network_spec.networks import PAYOUTS
 from tests.node.payouts.payer import PEOPLE
 from tests.node.web.clients import csrf_of, new_code
 from tests.system.homes import poll_until, typed

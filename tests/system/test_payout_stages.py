@@ -22,8 +22,7 @@ from node.tron.transactions import TrxTransfer
 from node.wallet.vault import open_vault
 from node.web.accounts import Accounts
 from node.web.app import make_app
-from tests.node.network_spec.test_network_file import AUTHOR
-from tests.node.network_spec.test_stages import WHOLE
+from tests.node.network_spec.networks import AUTHOR, WHOLE
 from tests.node.payouts.payer import INCOME, paying
 from tests.node.web.clients import csrf_of, new_code
 from tests.released.archives import unpack_program

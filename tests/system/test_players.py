@@ -13,7 +13,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.video.playback import RecordedStream, movie
 from tests.pipeline.films import picture, since_opening
 from tests.pipeline.screencast import Screencast
-from tests.pipeline.test_sharp import CARD, sharpen
+from tests.pipeline.sharpening import CARD, sharpen
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, as_bgra, psnr
 from tests.players import BROWSERS, watched
 

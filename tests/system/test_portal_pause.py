@@ -9,10 +9,11 @@ from PIL import Image
 
 from tests.desktops.contract import becomes
 from tests.desktops.matrix import on_desktops
+from tests.node.tor.road import no_network
 from tests.system.homes import typed
-from tests.system.test_desk import folder, program
-from tests.system.test_screen import near
-from tests.system.test_share_portal import home, no_network, unlocking
+from tests.system.portal_guest import home, unlocking
+from tests.system.programs import folder, program
+from tests.system.screens import near
 from tests.system.waiting import awaited
 
 __all__ = ["folder", "home", "no_network"]

@@ -25,11 +25,10 @@ from tests.bench.browser_guest import tor_browser
 from tests.node.tor.distance_proxy import delay_s
 from tests.node.tor.distant_network import distant_network
 from tests.node.tor.echo import echo_at, echoed
-from tests.system import test_link
 from tests.system.homes import Homes, typed
 from tests.system.link_guest import LIVE
-from tests.system.test_desk import program
-from tests.system.test_link import folder, unused_home
+from tests.system.links import folder, share_between_new_installations, unused_home
+from tests.system.programs import program
 from tests.system.waiting import awaited, within
 from tests.windowed import Window
 
@@ -98,7 +97,7 @@ async def test_relay_limits_the_circuits_of_two_tors_at_one_address(folder, publ
 
 
 async def test_connect_visits_a_link(folder, public_tor):
-    await test_link.test_two_new_installations_share_a_desktop_and_both_keep_evidence(folder, public_tor)
+    await share_between_new_installations(folder, public_tor)
 
 
 async def test_firefox_with_tor_browsers_preferences_visits_a_link(folder, public_tor):

@@ -4,8 +4,6 @@ xrdp.
 
 import sys
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -13,14 +11,13 @@ import trio
 
 from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
-from node.sharing.input.input_stream import RESUME_S
 from node.testbed.devnet import devnet
-from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 from tests.system.homes import connected, typed
-from tests.system.test_desk import Program, program
-from tests.system.waiting import awaited, within
+from tests.system.programs import Program, program
+from tests.system.rdp_guest import GuestScreen
+from tests.system.waiting import awaited
 from tests.system.windows import FREERDP, window_manager
 
 __all__ = ["walls"]  # a fixture
@@ -44,33 +41,6 @@ async def main():
         await here.watch(lambda: True, pasted)
 trio.run(main)
 """
-
-
-class GuestScreen:
-    """The guest's display, on which the RDP client runs."""
-
-    def __init__(self, display: str, folder: Path) -> None:
-        self._display, self._folder = display, folder
-
-    async def xdotool(self, *what: str) -> None:
-        await trio.run_process(["env", f"DISPLAY={self._display}", "xdotool", *what])
-
-    async def types(self, line: str) -> None:
-        await self.xdotool("type", line)
-        await self.xdotool("key", "Return")
-
-    @asynccontextmanager
-    async def client(self, *command: str) -> AsyncIterator[None]:
-        """Run a client during the block, which starts once its keystrokes reach the desktop."""
-        there = self._folder / command[0]
-        async with child(["env", f"DISPLAY={self._display}", f"HOME={self._folder}", *command]):
-            with within(lambda: f"{command[0]} types nothing"):
-                while not there.exists():
-                    await self.xdotool("mousemove", "550", "400", "click", "1")
-                    await self.types(f"touch {there}")
-                    with trio.move_on_after(RESUME_S + 2):  # after a reconnection, input resumes only after a pause
-                        await awaited("first command", there.exists)
-            yield
 
 
 async def check_clipboard(eyes: str, sharing: Program) -> None:

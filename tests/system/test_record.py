@@ -7,9 +7,8 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,17 +20,13 @@ from pipeline.sources.desktop import virtual_display
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, WIDTH, answer, last_clock, lucid
 from tests.system.gaps import BUSY_REASON
+from tests.system.recording_home import home
 from tests.system.waiting import PATIENCE_S, awaited
 
+__all__ = ["home"]
+
+
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture
-def home() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="lucid-record-") as folder:
-        path = Path(folder) / "home"
-        assert lucid(path, "init", "--insecure-plaintext-keys").returncode == 0
-        yield path
 
 
 @pytest.fixture

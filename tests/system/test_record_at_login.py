@@ -1,12 +1,8 @@
 """`record --at-login`: GLib runs the autostart entry, as a desktop does, and the display's end is the logout."""
 
 import os
-import signal
 import subprocess
-import sys
-import tempfile
-from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -15,52 +11,18 @@ import trio
 from node.alerts import load_alerts
 from node.home.data_directory import Home, autostart_entries
 from node.jobs.at_login import AlreadyRecordedError, claim_login
-from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
+from tests.system.autostart import autostart, exit_code, home
 from tests.system.homes import typed, typed_here
 from tests.system.indicator import find_indicator
-from tests.system.test_indicator_notifications import click_notification, dunst, private_bus
-from tests.system.test_wayland import session as sway_session
-from tests.system.waiting import awaited, within
+from tests.system.notifications import click_notification, dunst, private_bus
+from tests.system.sway import session as sway_session
+from tests.system.waiting import awaited
+
+__all__ = ["home"]
+
 
 pytestmark = pytest.mark.system
-
-LAUNCH = """
-import os, signal, sys
-from gi.repository import Gio, GLib
-def started(_entry, pid):
-    signal.signal(signal.SIGTERM, lambda *_: os.kill(pid, signal.SIGTERM))
-Gio.DesktopAppInfo.new_from_filename(sys.argv[1]).launch_uris_as_manager(
-    [], None, GLib.SpawnFlags.DO_NOT_REAP_CHILD, None, None, started)
-sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
-"""
-"""Start an entry as gnome-session does, pass SIGTERM on to it, and exit with its code."""
-
-
-@pytest.fixture
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
-    user = tmp_path / "Ann Lee"
-    user.mkdir()
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(user / ".config"))
-    for name in ("WAYLAND_DISPLAY", "LUCID_PASSPHRASE_FILE"):
-        monkeypatch.delenv(name, raising=False)
-    with tempfile.TemporaryDirectory(prefix="al") as runtime:
-        monkeypatch.setenv("XDG_RUNTIME_DIR", runtime)
-        monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={runtime}/bus")
-        yield Home(user / "my 100% node")
-
-
-@asynccontextmanager
-async def autostart(display: str) -> AsyncIterator[Child]:
-    (entry,) = autostart_entries().iterdir()
-    command = ["env", f"DISPLAY={display}", "/usr/bin/python3", "-c", LAUNCH, str(entry)]
-    async with child(command, stderr=sys.stderr.fileno(), ending=signal.SIGTERM) as running:
-        yield running
-
-
-async def exit_code(running: Child) -> int:
-    with within(lambda: "the recorder has not exited"):
-        return await running.wait()
 
 
 async def until_recorded(home: Home, display: str, count: int) -> None:

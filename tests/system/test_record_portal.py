@@ -19,9 +19,9 @@ from tests.desktops.desktop import BACKGROUND, WINDOW_SIZE
 from tests.desktops.fake import fake_gnome
 from tests.desktops.matrix import on_desktops
 from tests.system.crash import answer, lucid
-from tests.system.test_portal import SMALL, Start
-from tests.system.test_record import home
-from tests.system.test_screen import near
+from tests.system.portal_user import SMALL, Start
+from tests.system.recording_home import home
+from tests.system.screens import near
 from tests.system.waiting import awaited, within
 
 __all__ = ["home"]

@@ -15,9 +15,9 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.reservations import free_port
+from tests.system.accessibility import AXE, AXE_VIOLATIONS
 from tests.system.homes import Homes, typed
-from tests.system.test_desk import Program, program, wait_for_script
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.programs import Program, program, wait_for_script
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 

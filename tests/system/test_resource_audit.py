@@ -1,6 +1,5 @@
 """`--audit-programs` and `--audit-files` put what happens on a desktop into the sealed audit trail."""
 
-import json
 import os
 import shutil
 
@@ -8,20 +7,15 @@ import pytest
 import trio
 
 from node.testbed.cli_runner import command
-from tests.node.sharing.test_virtual_desktop import walls
-from tests.system.test_desk import program
-from tests.system.test_link import folder, unused_home
+from tests.node.sharing.walls import walls
+from tests.system.links import folder, unused_home
+from tests.system.programs import program
+from tests.system.recording_home import trail
 from tests.system.waiting import awaited
 
 __all__ = ["folder", "walls"]
 
 pytestmark = pytest.mark.system
-
-
-async def trail(home, *options):
-    out = home.parent / "trail.jsonl"
-    await trio.run_process(command(home, ["extract", "last", "--stream", "audit", "--out", str(out), *options]))
-    return [json.loads(line) for line in out.read_text().splitlines()]
 
 
 @pytest.mark.parametrize("has_strace", [True, False])

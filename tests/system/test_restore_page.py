@@ -11,9 +11,8 @@ from node.sessions.trial_restore import is_declared_trial, is_trial
 from node.wallet.new_home import create_home
 from tests.browser import browser
 from tests.showcase import recent_starts, store_visits
+from tests.system.first_run import PHRASE, launched, new_computer
 from tests.system.homes import typed
-from tests.system.test_journey import new_computer
-from tests.system.test_launcher import PHRASE, launched
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.long

@@ -16,8 +16,8 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import downloaded, driven, firefox, firefox_downloads
 from tests.node.web.reviewed import GAP, reviewed
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr
+from tests.system.accessibility import AXE, AXE_VIOLATIONS
 from tests.system.scenes import LEFT, UPPER
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.system.windows import window_manager
 from tests.windowed import REAL_FOCUS, Window
 

@@ -17,8 +17,8 @@ from pipeline.child import child
 from tests.browser import Browser, browser, downloaded
 from tests.node.search.recordings import add_session, video
 from tests.reservations import free_port
+from tests.system.accessibility import check_page
 from tests.system.homes import TOGETHER_S, Homes, poll_until, typed, typed_here
-from tests.system.test_pages import check_page
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system

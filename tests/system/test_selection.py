@@ -2,8 +2,7 @@
 
 import os
 import signal
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,20 +15,24 @@ from node.sessions.recording.recorder import DesktopOptions, Recorder
 from pipeline.sources.capture import CaptureView, resolve
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display
-from pipeline.stream import Fragment, Gap, Piece, Stream
+from pipeline.stream import Fragment, Gap, Stream
 from tests.pipeline.speaker import sound_server
-from tests.system.test_screen import (
+from tests.system.screens import (
+    OPEN,
     SCREEN,
+    SECRET,
     CapturedStream,
     _ready,
     capture_during,
+    count_secret_pixels,
+    create_window,
     decoded,
     near,
     pixel,
+    recording,
     resizable,
     xrandr,
 )
-from tests.system.test_shield import OPEN, SECRET, count_secret_pixels, create_window
 from tests.system.waiting import within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool
@@ -40,33 +43,6 @@ pytestmark = pytest.mark.system
 
 BOX = (20, 20, 200, 160)
 CLOSED = "the window “report” was closed"
-
-
-@asynccontextmanager
-async def recording(
-    display: str, options: DesktopOptions
-) -> AsyncIterator[tuple[Recorder, dict[Stream, CapturedStream]]]:
-    """Run the sources of a real recorder, and collect their streams."""
-    recorder = Recorder()
-    sources = (await recorder.screen(display, options)).sources
-    films = {stream: CapturedStream() for stream in sources}
-
-    async def run(source: Any, send: trio.MemorySendChannel[Piece]) -> None:
-        async with send:
-            await source(send)
-
-    async def collect(film: CapturedStream, receive: trio.MemoryReceiveChannel[Piece]) -> None:
-        async for piece in receive:
-            film.add(piece)
-
-    async with trio.open_nursery() as nursery:
-        for stream, source in sources.items():
-            send, receive = trio.open_memory_channel[Piece](0)
-            nursery.start_soon(run, source, send)
-            nursery.start_soon(collect, films[stream], receive)
-        await films[Stream.VIDEO].pictures(1)
-        yield recorder, films
-        recorder.stop.set()
 
 
 async def wait_for_reason(recorder: Recorder, reason: str) -> None:

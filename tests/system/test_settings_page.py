@@ -10,16 +10,14 @@ import pytest
 from node.home.data_directory import Home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Accounts
-from tests.browser import Browser, browser
+from tests.browser import browser
 from tests.node.web.clients import new_code
 from tests.reservations import free_port
+from tests.system.accessibility import check_page, submit
 from tests.system.homes import Homes, poll_until, typed, typed_here
-from tests.system.test_pages import check_page
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
-
-ENTER = "\ue007"
 
 
 class StandaloneHomes(Homes):
@@ -35,12 +33,6 @@ def homes() -> Iterator[Homes]:
             typed_here(made.path(number), "init", "--insecure-plaintext-keys")
             made.set(number, f'[network]\ntransport = "loopback"\nlisten = "127.0.0.1:{free_port()}"\n')
         yield made
-
-
-async def submit(tab: Browser, form: str, **fields: str) -> None:
-    """Type into the fields of a form, and press Enter."""
-    await tab.fill(form, **fields)
-    await tab.type(ENTER)
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from tests.system.homes import typed
-from tests.system.test_desk import program
-from tests.system.test_link import folder, unused_home, watch
+from tests.system.links import folder, unused_home, watch
+from tests.system.programs import program
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 

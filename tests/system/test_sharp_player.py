@@ -15,8 +15,8 @@ from node.home.data_directory import Home
 from node.web.middleware import SecurityMiddleware
 from pipeline.sources.encoding.encoders import ENCODERS
 from tests.node.web.clients import served
-from tests.node.web.test_playback import recorded, store_records
-from tests.node.web.test_remote import DESK
+from tests.node.web.long_playback import recorded, store_records
+from tests.node.web.shared_desktops import DESK
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr
 from tests.system.homes import typed_here
 from tests.system.scenes import BOTH, LEFT, LOWER, SCROLLED, STEP_MS, UPPER, SceneEncoder, screenshot, sees

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import Any
 
 import pytest
 import trio
@@ -13,42 +12,28 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import LINGER_MS, RedactionRules
 from pipeline.video.boxes import STILL_MS
-from tests.system.test_screen import SCREEN, CapturedStream, _ready, capture_during, decoded, near, pixel
+from tests.system.screens import (
+    BACKGROUND,
+    OPEN,
+    SCREEN,
+    SECRET,
+    CapturedStream,
+    _ready,
+    capture_during,
+    count_secret_pixels,
+    create_window,
+    decoded,
+    near,
+    pixel,
+)
 from tests.system.windows import window_manager
 
 __all__ = ["_ready"]  # this module needs the same tools
 
 pytestmark = pytest.mark.system
 
-SECRET, OPEN, BACKGROUND = (255, 0, 255), (0, 120, 0), (0, 0, 120)
 COMPOSITORS = (128, 128, 128)
 """The compositor's default background, used when there is no wallpaper."""
-
-
-def create_window(
-    connection: Any, name: str, colour: tuple[int, int, int], box: tuple[int, int, int, int], **more: Any
-) -> Any:
-    """Create and map a window with the given class and a background colour that the server paints."""
-    shade = int.from_bytes(bytes(colour), "big")
-    screen = connection.screen()
-    window = screen.root.create_window(*box, 0, screen.root_depth, background_pixel=shade, **more)
-    window.set_wm_class(name, name.title())
-    window.set_wm_name(f"{name} window")
-    window.map()
-    connection.sync()
-    return window
-
-
-def count_secret_pixels(film: CapturedStream) -> int:
-    """Count the pixels in all frames that are close to the secret colour."""
-    much, little = (bytes(is_one(value) for value in range(256)) for is_one in (lambda v: v > 150, lambda v: v < 90))
-    count = 0
-    for epoch in film.epochs():
-        for picture in decoded(epoch)[2]:
-            planes = (picture[colour::3].translate(table) for colour, table in enumerate((much, little, much)))
-            red, green, blue = (int.from_bytes(plane, "big") for plane in planes)
-            count += (red & green & blue).bit_count()
-    return count
 
 
 def move_secret_window(display: str, step: Callable[[], None]) -> None:

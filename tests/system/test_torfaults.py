@@ -17,14 +17,11 @@ import pytest
 import trio
 
 from node.control.client import NoDaemonError, ask
-from node.tor.interface import SystemTor
-from node.tor.onion import parse_onion
-from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.road import road
 from tests.system.enclosed import UNSHARE, relays_of
 from tests.system.homes import Homes, Reply, typed
-from tests.system.waiting import within
+from tests.system.publication import check_onion_responds
 
 pytestmark = pytest.mark.system
 
@@ -94,16 +91,6 @@ async def test_replication_uses_only_tor_even_without_network_interface(homes: H
     assert str(private_tor.socks[0]) in [address for *_, address in calls], "it dialled nobody through tor"
     past = [call for call in calls if call[2] != "AF_UNIX" and call[1:] not in IPV6_PROBE]
     assert past == []
-
-
-async def check_onion_responds(net: PrivateTor, address: str) -> None:
-    """Dial a node's onion address through an unrelated tor, and assert that it starts the libp2p handshake."""
-    onion, port = address.removeprefix("/onion3/").split(":")
-    async with open_tor(SystemTor(net.controls[2], net.socks[2], private=True)) as tor:
-        with within(lambda: f"{address} does not begin to speak"):
-            async with await tor.dial(parse_onion(onion), int(port), "stranger") as stream:
-                await stream.send_all(b"\x13/multistream/1.0.0\n")
-                assert bytes(await stream.receive_some(20)) == b"\x13/multistream/1.0.0\n"
 
 
 FAULTS: Final = {

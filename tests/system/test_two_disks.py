@@ -12,10 +12,9 @@ from tests.browser import Browser, browser
 from tests.node.backup.machines import flip_a_bit
 from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code
+from tests.system.first_run import ENTER, PHRASE, launched, new_computer, other_disk, sees, set_up
 from tests.system.homes import typed
-from tests.system.test_jobs import folder
-from tests.system.test_journey import new_computer, other_disk, sees, set_up
-from tests.system.test_launcher import ENTER, PHRASE, launched
+from tests.system.standalone_node import folder
 from tests.system.waiting import PATIENCE_S, awaited
 
 __all__ = ["folder", "no_network", "other_disk"]

@@ -1,184 +1,29 @@
 """The recipes of docs/guide/06-unattended-access.md under systemd, visited by Firefox over a private Tor network."""
 
-import json
-import re
-import shlex
-import subprocess
 import sys
-from contextlib import ExitStack, asynccontextmanager
 from functools import partial
-from pathlib import Path
 
 import pytest
-import trio
 
 from node.appliance.access_units import ACCESS
 from node.testbed.drill import _Alerts, _onions
-from node.testbed.tor_browser import PREFERENCES
 from node.tor.control import open_control
 from node.wallet.sign_in_factors import code_at
 from pipeline.clock import wall_ms
 from tests.reservations import free_display
-from tests.system.booted import ROOT, USER, booted
-from tests.system.link_guest import LIVE, TorWindow
+from tests.system.booted import USER
+from tests.system.link_guest import LIVE
 from tests.system.manual import recipe
+from tests.system.servers import AS_OWNER, GUIDE, HOME, OWN_MACHINE, PHRASE, server, tor_browser
 from tests.system.waiting import awaited
-from tests.windowed import REAL_FOCUS, windowed
+
+__all__ = ["server"]
+
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(900)]
 
-GUIDE = "docs/guide/06-unattended-access.md"
-OWN_MACHINE = recipe(GUIDE, "Your own machine", __file__)
 CONTRACTOR = recipe(GUIDE, "A contractor on a server", __file__)
 RELATIVE = recipe(GUIDE, "A relative whom you help often", __file__)
-
-HOME = f"/home/{USER}/.lucid"
-PHRASE = f"/home/{USER}/phrase"
-AS_OWNER = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups", "env", f"HOME=/home/{USER}")
-OWN_TEMPORARY_FILES = f"""
-checkout={shlex.quote(str(ROOT))}
-mkdir /run/checkout && mount --bind "$checkout" /run/checkout
-for folder in /tmp /var/log /var/mail; do mount -t tmpfs tmpfs $folder; done
-mkdir -p "$checkout" && mount --bind /run/checkout "$checkout"
-mkdir -m 1777 /tmp/.X11-unix
-"""
-"""Keeps X sockets and the logs of adduser off the host. The checkout may be below /tmp."""
-PREPARE = f"""
-mkdir /etc/systemd/system/{ACCESS}.d
-printf '[Service]\\nStandardOutput=append:/var/log/access\\n' >/etc/systemd/system/{ACCESS}.d/log.conf
-umask 077
-mkdir {HOME} && printf %s "$1" >{HOME}/torrc && echo 'correct horse battery' >{PHRASE}
-chown -R {USER}: /home/{USER}
-"""
-OWNERS_SHELL = f"""
-export HOME=/home/{USER} PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH
-sudo() {{
-    case $1 in
-        apt-get) shift 2; dpkg -s "$@" >/dev/null ;;
-        adduser) "$@" --disabled-password --gecos '' ;;
-        *) env HOME=/root PATH=/usr/sbin:/usr/bin "$@" --passphrase-file {PHRASE} ;;
-    esac
-}}
-"""
-"""The container cannot download packages, and has no terminal for questions."""
-
-
-class Server:
-    """A machine whose owner is an ordinary user."""
-
-    def __init__(self, folder, stack):
-        self._folder, self._stack = folder, stack
-        self._boot(None)
-
-    def _boot(self, disk):
-        options = {"own_network": False, "disk": disk, "setup": OWN_TEMPORARY_FILES}
-        self.container = self._stack.enter_context(booted(self._folder, **options))
-
-    def reboot(self):
-        """Cut the power, and boot from the same disk."""
-        self.container.save_disk(self._folder / "disk")
-        self._stack.close()
-        self._boot(self._folder / "disk")
-
-    def path(self, name):
-        return Path(f"/proc/{self.container.pid}/root{name}")
-
-    async def run(self, *command, check=True):
-        done = await trio.run_process(
-            self.container.enters(*command), capture_stdout=True, stderr=subprocess.STDOUT, check=False
-        )
-        assert not (check and done.returncode), done.stdout.decode()
-        return done.stdout.decode()
-
-    async def lucid(self, *words, check=True):
-        output = await self.run(*AS_OWNER, sys.executable, "-P", "-m", "node", *words, "--json", check=check)
-        return json.loads(output.splitlines()[-1])
-
-    async def follow_recipe(self, lines):
-        """Run commands of the manual. Return the link and the second factor."""
-        output = await self.run("sh", "-euc", "\n".join([OWNERS_SHELL, *lines]))
-        assert f"Unattended access runs as {USER}, now and after each boot." in output
-        return re.search(r"http://\S+", output)[0], re.search(r"shown only now: (\S+)", output)[1]
-
-    async def published(self):
-        async def is_published():
-            await trio.sleep(2)
-            return (await self.lucid("access"))["published"]
-
-        await awaited("published address", is_published)
-
-    async def findings(self):
-        findings = (await self.lucid("doctor", "--passphrase-file", PHRASE, check=False))["findings"]
-        return {one["code"] for one in findings if one["check"] == "unattended access"} - {"access.unreported"}
-
-    async def sealed(self, count):
-        """Wait until there are this many sessions and all are complete, then verify them."""
-
-        async def all_sealed():
-            await trio.sleep(1)
-            rows = (await self.lucid("sessions"))["sessions"]
-            return [row.get("complete") for row in rows] == [True] * count and rows
-
-        for row in await awaited(f"{count} sealed sessions", all_sealed):
-            await self.lucid("verify", row["session"])
-
-
-@pytest.fixture
-def server(tmp_path, private_tor):
-    with ExitStack() as stack:
-        made = Server(tmp_path, stack)
-        made.container.run("sh", "-euc", PREPARE, "sh", private_tor.torrc)
-        yield made
-        print(made.container.run("sh", "-c", f"cat /var/log/access {HOME}/crash.txt || true"), made.container.log())
-        assert not made.path(f"{HOME}/crash.txt").exists()
-
-
-class Visitor(TorWindow):
-    async def enter(self, text):
-        await self.xdotool("type", text)
-        await self.xdotool("key", "Return")
-
-    async def sign_in(self, link, factor):
-        """Open a bookmark, and type the second factor. `factor` may be a function, for a code that expires."""
-
-        async def has_loaded():
-            await self.page.show("about:blank")
-            try:
-                await self.page.show(link)
-            except RuntimeError:  # the browser's tor may still have the descriptor from before a restart
-                await trio.sleep(1)
-                return False
-            return True
-
-        await self.page.run("try { sessionStorage.clear() } catch {}")  # as in a new tab, which resumes no visit
-        await awaited("sign-in page", has_loaded)
-        await self.until("!$('sign-in').hidden")
-        await self.click("#factor")
-        await self.enter(factor() if callable(factor) else factor)
-
-    async def shell(self, line, output):
-        """Type a command into the desktop's terminal, and return what it prints. `output` is ~/out there."""
-        await self.until(LIVE)
-        output.unlink(missing_ok=True)
-
-        async def has_run():
-            await self.click("canvas")
-            await self.enter(f"{{ {line}; }} >~/new 2>&1; mv ~/new ~/out")
-            await trio.sleep(2)
-            return output.exists()
-
-        await awaited(f"output of {line}", has_run)
-        return output.read_text()
-
-    async def is_told(self, words):
-        await self.until(f"document.body.innerText.toLowerCase().includes({json.dumps(words)})")
-
-
-@asynccontextmanager
-async def tor_browser(private_tor):
-    settings = PREFERENCES | REAL_FOCUS | {"network.proxy.socks": f"file://{private_tor.socks[0]}"}
-    async with windowed("firefox", settings | {"dom.disable_beforeunload": True}) as window:
-        yield Visitor(window.page, window.display)
 
 
 async def test_own_machine_is_reached_after_a_reboot_and_keeps_its_windows(server, private_tor):

@@ -2,7 +2,6 @@
 
 import shutil
 import signal
-import sys
 import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -11,25 +10,15 @@ import pytest
 import trio
 
 from node.exits import NO, UNAVAILABLE, USAGE
+from tests.system.devnets import TIMING, printed
 from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
-TIMING = ("slot_s=1", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_ms=100", "vote_ms=650")
-"""Epochs of 4 s. An era is so long that no voter is removed for absence."""
-
 
 def roles(status: Reply) -> dict[str, str]:
     return {row["node"]: row["role"] for row in status["members"]}
-
-
-async def printed(home: Path, *words: str) -> str:
-    """Run a command without --json, and return all of its output."""
-    with within(lambda: f"`lucid-node {' '.join(words)}` has not finished"):
-        line = [sys.executable, "-P", "-m", "node", "--home", str(home), *words]
-        done = await trio.run_process(line, capture_stdout=True, capture_stderr=True, check=False)
-    return (done.stdout + done.stderr).decode()
 
 
 async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:

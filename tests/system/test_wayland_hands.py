@@ -17,7 +17,7 @@ from node.sharing.input.events import InputEvent
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import CLICK, RARE, during_halt, play, send, stopped
 from tests.keyboards import TEXTS
-from tests.system import test_wayland
+from tests.system import sway
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -34,7 +34,7 @@ exec foot sh -c 'stty -icanon -echo; printf "\\033[?1000h"; cat > received'
 def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     runtime = Path("/tmp") / f"lucid-hands-{os.getpid()}"  # must be accessible to a non-root user
     runtime.mkdir(mode=0o700)
-    monkeypatch.setattr(test_wayland, "SESSION", TERMINAL)
+    monkeypatch.setattr(sway, "SESSION", TERMINAL)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
     yield runtime
     shutil.rmtree(runtime)
@@ -42,7 +42,7 @@ def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     received, copied, picture = folder / "received", list[str | bytes](), b"\x89PNG" + bytes(300_000)
-    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+    async with sway.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
         injector, clipboard, _ = await stack.enter_async_context(open_devices(display))
@@ -85,10 +85,10 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
     terminal: str, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = TERMINAL.replace("exec foot", f"echo $$ >process; LC_ALL=C.UTF-8 exec {terminal}")
-    monkeypatch.setattr(test_wayland, "SESSION", script)
+    monkeypatch.setattr(sway, "SESSION", script)
     monkeypatch.setattr(key_readers, "FETCH_S", 0)  # the stopped program is sent its first spare keys at once
     received = folder / "received"
-    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+    async with sway.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
         injector, *_ = await stack.enter_async_context(open_devices(display))
@@ -104,10 +104,10 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
 async def test_keys_follow_a_click_and_the_focus_is_observed(terminal, folder, monkeypatch):
     start = TERMINAL.partition("exec foot")[0]
     script = f"{start}{terminal} sh -c 'cat > a' & exec {terminal} sh -c 'cat > b'"
-    monkeypatch.setattr(test_wayland, "SESSION", script)
-    monkeypatch.setattr(test_wayland, "SWAY", test_wayland.SWAY + "focus_follows_mouse no\n")
+    monkeypatch.setattr(sway, "SESSION", script)
+    monkeypatch.setattr(sway, "SWAY", sway.SWAY + "focus_follows_mouse no\n")
     files, sides = [folder / "a", folder / "b"], {"left": ["m", 300, 300], "right": ["m", 900, 300]}
-    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+    async with sway.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         injector, *_ = await stack.enter_async_context(open_devices(display))
 
@@ -127,9 +127,9 @@ async def test_keys_follow_a_click_and_the_focus_is_observed(terminal, folder, m
 
 
 async def test_pastes_wait_for_a_halted_program_and_a_drag_is_cancelled(folder, monkeypatch):
-    monkeypatch.setattr(test_wayland, "SESSION", TERMINAL.replace("exec foot", "echo $$ >process; exec foot"))
+    monkeypatch.setattr(sway, "SESSION", TERMINAL.replace("exec foot", "echo $$ >process; exec foot"))
     received, limit = folder / "received", "node.sharing.clipboards.clipboard.PASTE_WAIT_S"
-    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
+    async with sway.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
         injector, clipboard, _ = await stack.enter_async_context(open_devices(display))

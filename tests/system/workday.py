@@ -38,8 +38,8 @@ from tests.browser import Browser
 from tests.injecting import stopped
 from tests.system.freezes import PictureWatch, shows_counter
 from tests.system.homes import Homes, typed
+from tests.system.programs import Program, program
 from tests.system.slow_link import DIRECTIONS, SlowLink, slow_link
-from tests.system.test_desk import Program, program
 from tests.system.typist import LAYOUT, PREAMBLE, Typist
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager

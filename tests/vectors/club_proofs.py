@@ -10,8 +10,8 @@ from consensus.records import pack
 from consensus.signing import KeyPair, verify_as_is
 from node.network_spec.membership import load
 from node.network_spec.network_file import seal_terms, write_file
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_club import Club
 from tests.consensus.worlds import FULL
 from tests.vectors.stored import FOLDER
 

@@ -20,8 +20,8 @@ from consensus.history.proof import (
 from consensus.ids import NodeId
 from consensus.records import pack
 from consensus.signing import verify_as_is
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_club import Club
 from tests.consensus.worlds import NETWORK
 from tests.vectors.club_proofs import proof_entry
 from tests.vectors.stored import FOLDER

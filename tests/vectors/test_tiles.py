@@ -8,7 +8,7 @@ import pytest
 from pipeline.video.samples import read
 from pipeline.video.tiles import parse_update, payloads
 from tests.pipeline.screencast import pictures
-from tests.pipeline.test_sharp import sharpen
+from tests.pipeline.sharpening import sharpen
 from tests.pipeline.textcard import LEGIBLE_DB, as_bgra, psnr, text_card
 from tests.vectors.stored import vector
 from tests.vectors.tiles import HEIGHT, WIDTH, shown_layers

@@ -15,8 +15,8 @@ from node.sharing.links.circuit_gateway import GUEST_SILENCE_S, CircuitGateway
 from node.sharing.protocol import DIALOG_S
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.tor.onion import onion_of
+from tests.node.sharing.desktop_harness import KEYS
 from tests.node.sharing.linked import LinkedHarness
-from tests.node.sharing.test_desktop import KEYS
 
 
 class Circuit:

@@ -10,8 +10,8 @@ from node.sharing.connections import entrance
 from node.sharing.connections.guest_rights import Level
 from node.sharing.guest.link_guest import LinkVisit
 from tests.browser import BY_ID, browser
+from tests.node.sharing.desktop_harness import KEYS, FakeGuest
 from tests.node.sharing.linked import linked_desktop
-from tests.node.sharing.test_desktop import KEYS, FakeGuest
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 

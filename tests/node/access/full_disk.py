@@ -21,7 +21,7 @@ from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.stores import free_bytes
 from tests.node.access.machine import Machine, add, new_home
-from tests.node.access.test_visits import processes_with, verified
+from tests.node.access.visits import processes_with, verified
 from tests.system.waiting import awaited
 
 

@@ -21,24 +21,13 @@ from node.commands.invocation import Invocation
 from node.control.client import short_socket_path
 from node.sharing.guest.machines import MachinesFile, find_machine
 from node.sharing.links.link import DeviceLink, read_link
-from tests.node.access.machine import add, new_home
+from tests.node.access.machine import add
+from tests.node.access.owner_commands import home, run
+
+__all__ = ["home", "run"]
+
 
 pytestmark = pytest.mark.component
-
-
-@pytest.fixture
-def home(tmp_path):
-    return new_home(tmp_path / "home")
-
-
-@pytest.fixture
-def run(home, capsys):
-    def command(*words, code=0):
-        capsys.readouterr()
-        assert main(["--home", str(home.path), "--json", *map(str, words)]) == code
-        return json.loads(capsys.readouterr().out.splitlines()[-1])
-
-    return command
 
 
 def test_devices_are_added_listed_renamed_and_revoked(home, run):

@@ -12,7 +12,7 @@ from node.access.machine.trial import desktop_problems
 from node.appliance import service
 from node.cli import main
 from tests.node.access.machine import add, new_home
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 
 __all__ = ["walls"]
 

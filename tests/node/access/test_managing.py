@@ -11,37 +11,25 @@ from pathlib import Path
 import pytest
 
 from consensus.records import pack
-from node.access.devices import change_refusal, editing, load_record
+from node.access.devices import change_refusal, editing
 from node.access.managing.changes import DeviceChange, change_device
 from node.admin_log.files import LogFiles
 from node.cli import main
 from node.console import Console
 from node.exits import UnavailableError
 from node.sessions.device_notes import device_in, device_note
-from node.sharing.reconnect_grants import Agreements, GuestAgreement, SignedAgreement
 from node.wallet.sign_in_factors import is_passphrase
 from pipeline.clock import wall_ms
-from pipeline.proofs.manifest import Incident, Role
+from pipeline.proofs.manifest import Incident
 from pipeline.proofs.rights import Right
 from tests.node.access.machine import add
-from tests.node.access.test_actions import home, run
+from tests.node.access.owner_commands import home, run, save_grant, stored
 
 __all__ = ["home", "run"]
 
 pytestmark = pytest.mark.component
 
 FULL = "copy download keyboard mouse paste upload"
-
-
-def stored(home):
-    (device,) = load_record(home).devices
-    return device
-
-
-def save_grant(home, guest, key=b""):
-    terms = GuestAgreement(bytes(32), bytes(32), guest, bytes(32), bytes(32), Role.CLIENT, bytes(32), wall_ms() + 10**8)
-    Agreements(home.agreements).save(SignedAgreement(terms, bytes(64), bytes(64), key), wall_ms())
-    return terms.name.hex()
 
 
 @pytest.mark.parametrize(

@@ -15,10 +15,10 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.files.failures import load_failures
 from node.store.chunks.files import file_size
 from tests.node.access.machine import add, alerts, new_home, running
-from tests.node.access.test_visits import verified
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.access.visits import verified
+from tests.node.sharing.walls import walls
 from tests.node.tor.road import no_network
-from tests.system.test_link import folder
+from tests.system.links import folder
 
 __all__ = ["folder", "no_network", "walls"]
 

@@ -21,7 +21,7 @@ from node.sharing.host.takeover import takeover_reason
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.tor.reachability import AddressState, Reachability
 from tests.node.access.machine import GUEST, Guest, add, alerts, running
-from tests.node.access.test_visits import home, logged_in
+from tests.node.access.visits import home, logged_in
 from tests.system.homes import typed
 from tests.system.waiting import awaited
 

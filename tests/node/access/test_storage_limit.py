@@ -15,7 +15,7 @@ from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.node.access.application_guest import RESTART, ApplicationGuest, visiting
 from tests.node.access.machine import GUEST, add, alerts, new_home, running
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 from tests.system.waiting import awaited
 
 __all__ = ["walls"]

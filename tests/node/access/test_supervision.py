@@ -30,11 +30,11 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.child import child
 from pipeline.sources.activity import audit_programs
 from tests.node.access.machine import GUEST, Guest, add, alerts, new_home, running
-from tests.node.access.test_visits import logged_in, processes_with
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.access.visits import logged_in, processes_with
+from tests.node.sharing.walls import walls
 from tests.system.homes import typed
-from tests.system.test_indicator_notifications import private_bus
-from tests.system.test_resource_audit import trail
+from tests.system.notifications import private_bus
+from tests.system.recording_home import trail
 from tests.system.waiting import awaited
 
 __all__ = ["walls"]

@@ -3,8 +3,6 @@
 import json
 import os
 import signal
-import subprocess
-from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -30,33 +28,17 @@ from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import open_vault, seal_vault
 from node.web.session_pages.descriptions import Descriptions
-from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.access.machine import GUEST, Guest, add, alerts, logged, new_home, running
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.access.machine import GUEST, Guest, add, alerts, logged, running
+from tests.node.access.visits import home, logged_in, processes_with, verified
+from tests.node.sharing.walls import walls
 from tests.node.upkeep.single_pass import run_pass
 from tests.system.homes import typed
 from tests.system.waiting import awaited
 
-__all__ = ["walls"]
+__all__ = ["home", "walls"]
 
 pytestmark = [pytest.mark.component, pytest.mark.usefixtures("walls")]
-
-
-@pytest.fixture
-def home(tmp_path):
-    return new_home(tmp_path / "my data")
-
-
-async def verified(home, session):
-    result = await typed(home.path, "verify", session.hex())
-    assert result["valid"]
-    return json.dumps(result, ensure_ascii=False)
-
-
-def processes_with(word):
-    found = subprocess.run(["pgrep", "-f", "--", word], capture_output=True, text=True, check=False)
-    return [int(pid) for pid in found.stdout.split()]
 
 
 async def test_low_space_and_killed_recorder_are_reported_and_upkeep_closes_the_session(home):
@@ -238,21 +220,6 @@ async def test_visit_ends_without_a_connection(home, monkeypatch):
         with pytest.raises(CheckFailedError, match="had no connection"):
             async with machine.connected(link):
                 pass
-
-
-@asynccontextmanager
-async def logged_in(processes, monkeypatch):
-    """Run a desktop, and let the listener see only that one's program: other tests have desktops too."""
-    processes.mkdir(exist_ok=True)
-    async with (
-        virtual_display(640, 480) as display,
-        child(["env", f"DISPLAY={display}", "XDG_SESSION_TYPE=x11", "sleep", "600"]) as program,
-    ):
-        await awaited("program", lambda: Path(f"/proc/{program.pid}/comm").read_text() == "sleep\n")
-        (processes / str(program.pid)).symlink_to(f"/proc/{program.pid}")
-        with monkeypatch.context() as patch:
-            patch.delenv("XAUTHORITY")  # the listener is outside the session
-            yield display, program
 
 
 async def test_logged_in_desktop_is_shared_and_the_virtual_one_stands_in(home, tmp_path, monkeypatch):

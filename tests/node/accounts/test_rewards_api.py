@@ -19,11 +19,11 @@ from node.home.data_directory import Home
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.testbed.doubles.memory_store import MemoryStore
-from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import ME, SPEC
+from tests.node.chain.branches import ME, SPEC
+from tests.node.chain.governance_hall import Hall
 from tests.node.control.declared import checked_call
-from tests.node.network_spec.test_network_file import TERMS
-from tests.node.payouts.test_month_close import CALENDAR
+from tests.node.network_spec.networks import TERMS
+from tests.node.payouts.periods import CALENDAR
 
 pytestmark = pytest.mark.component
 OTHER = Address(b"\x55" * 20)

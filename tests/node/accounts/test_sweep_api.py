@@ -13,8 +13,8 @@ from node.chain.outbox import Outbox
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
-from tests.node.chain.test_governance_api import Hall, served
-from tests.node.chain.test_outbox import ME, SPEC
+from tests.node.chain.branches import ME, SPEC
+from tests.node.chain.governance_hall import Hall, served
 from tests.node.control.declared import checked_call, control_of
 
 pytestmark = pytest.mark.component

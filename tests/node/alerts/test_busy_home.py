@@ -14,13 +14,13 @@ from node.alerts.weekly_report import NodeWeek, report
 from node.health import monitor, report_data
 from node.health.monitor import held_bytes, session_alerts
 from node.home.data_directory import Home
-from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS
 from node.sessions.summaries import Summary
 from node.store import Put
 from tests.consensus.worlds import named
-from tests.node.web.test_playback import part, recorded, store_records
+from tests.node.alerts.stored_rows import commit
+from tests.node.web.long_playback import part, recorded, store_records
 from tests.pipeline.sessions import STARTED
 from tests.system.homes import typed_here
 
@@ -32,14 +32,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
     monkeypatch.setattr(monitor, "SESSIONS", 30)
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     return Home(tmp_path)
-
-
-def commit(home: Home, rows: list[Put]) -> None:
-    async def main() -> None:
-        async with open_store(home) as store:
-            await store.commit(rows)
-
-    trio.run(main)
 
 
 def add_closed(home: Home, starts: Iterable[int], length_ms: int) -> None:

@@ -14,7 +14,7 @@ from node.alerts import AlertState
 from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, evaluate_rules
 from node.alerts.state import HealthState
 from node.health.metrics import FORMER, alerting_rules, format_metrics
-from tests.node.health.test_metrics import DAEMON_STATUS
+from tests.node.health.daemon_status import DAEMON_STATUS
 
 pytestmark = pytest.mark.component
 ROOT = Path(__file__).parents[3]

@@ -118,3 +118,22 @@ def cloud(machine: Machine, server: FakeS3, tmp_path: Path) -> Machine:
     """The same data directory, backing up to `server`."""
     (tmp_path / "bucket.keys").write_text(f"{KEYS.access}\n{KEYS.secret}\n")
     return replace(machine, to=("--to", server.url, "--keys-file", tmp_path / "bucket.keys"))
+
+
+def restore_with_keys(tmp_path: Path, destination: Path, passphrase: Path, *more: str) -> int:
+    """Restore on a machine that has only the exported keys."""
+    words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(passphrase), "backup", "restore"]
+    return main([*words, str(tmp_path / "new"), "--to", str(destination), "--keys", str(tmp_path / "keys"), *more])
+
+
+def swap(disk: Path, out: str, into: str = "") -> None:
+    """Put the connected disk aside, and connect another or leave the mount point empty."""
+    disk.rename(disk.with_name(out))
+    if into:
+        disk.with_name(into).rename(disk)
+    else:
+        disk.mkdir()
+
+
+def listed(machine: Machine, field: str) -> dict[str, Any]:
+    return {row["name"]: row[field] for row in machine.run("backup", "destinations").result["destinations"]}

@@ -27,7 +27,8 @@ from node.sessions.storage.tiers import chunks_of
 from node.store import Put
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault, seal_vault
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.backup.machines import restore_with_keys
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 DAY = 86_400_000
@@ -37,12 +38,6 @@ DAY = 86_400_000
 def destination(tmp_path: Path) -> Path:
     (tmp_path / "place").mkdir()
     return tmp_path / "place"
-
-
-def restore_with_keys(tmp_path: Path, destination: Path, passphrase: Path, *more: str) -> int:
-    """Restore on a machine that has only the exported keys."""
-    words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(passphrase), "backup", "restore"]
-    return main([*words, str(tmp_path / "new"), "--to", str(destination), "--keys", str(tmp_path / "keys"), *more])
 
 
 @pytest.mark.component

@@ -34,10 +34,10 @@ from node.upkeep.job_process import run_in_child
 from node.upkeep.schedule import UpkeepJob
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
-from tests.node.alerts.test_busy_home import commit
+from tests.node.alerts.stored_rows import commit
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
-from tests.node.test_erasure import carve
+from tests.node.carving import carve
 
 pytestmark = pytest.mark.component
 

@@ -11,7 +11,7 @@ from node.backup.destinations.reserve import RESERVE
 from node.objectstore.backends import DirectoryObjectStore
 from node.objectstore.errors import DestinationFullError
 from tests.node.backup.machines import files_in, flip_a_bit
-from tests.node.backup.test_reports import chunks_at
+from tests.node.backup.reports import chunks_at
 from tests.system.breaking import namespace_error, within_namespaces
 
 

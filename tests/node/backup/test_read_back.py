@@ -21,7 +21,7 @@ from node.sessions.backup_receipts import load_receipts
 from node.wallet.vault import seal_vault
 from pipeline.clock import wall_ms
 from tests.node.backup.machines import flip_a_bit
-from tests.node.backup.test_reports import chunks_at, printed, problems
+from tests.node.backup.reports import chunks_at, printed, problems
 
 pytestmark = pytest.mark.component
 START = 20_000 * DAY_MS

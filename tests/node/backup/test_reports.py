@@ -5,34 +5,16 @@ import re
 import pytest
 
 from node.backup.destinations.inventory import SessionInventory
-from node.cli import main
-from node.health.check_home import check_backup, records
+from node.health.check_home import records
 from node.sessions.backup_receipts import load_receipts
 from node.store import Delete
 from node.store.reading import read_only
 from node.wallet.vault import seal_vault
-from tests.node.alerts.test_busy_home import commit
-from tests.node.backup.machines import files_in, flip_a_bit
+from tests.node.alerts.stored_rows import commit
+from tests.node.backup.machines import flip_a_bit
+from tests.node.backup.reports import chunks_at, printed, problems
 
 pytestmark = pytest.mark.component
-
-
-def printed(machine, *words):
-    main(["--home", str(machine.path), *map(str, words)])
-    return machine.capsys.readouterr().out
-
-
-def problems(machine):
-    """Return the codes of the failures that `doctor` finds, all of which `status` must show too."""
-    codes = {"backup.failed", "backup.check_failed", "backup.deleted_copies", "sessions.damaged"}
-    findings = [one for one in (*check_backup(machine.home), *records(machine.home)) if one.code in codes]
-    status = printed(machine, "status")
-    assert all(one.mend in status for one in findings)
-    return {one.code for one in findings}
-
-
-def chunks_at(folder):
-    return [folder / name for name in files_in(folder) if "chunks/" in name and len(name) > 40]
 
 
 def test_snapshot_with_lost_records_does_not_replace_a_whole_one(machine):

@@ -3,7 +3,6 @@
 import shutil
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,7 +16,7 @@ from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.backup_destinations import FILE_NAME
 from tests.node.backup.fake_s3 import FakeS3
-from tests.node.backup.machines import Machine, files_in
+from tests.node.backup.machines import Machine, files_in, listed, swap
 
 pytestmark = pytest.mark.component
 
@@ -26,19 +25,6 @@ pytestmark = pytest.mark.component
 def separate_disks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disks, "is_same_disk", lambda *_paths: False)
     monkeypatch.setattr(disks, "mounted_disks", list)
-
-
-def swap(disk: Path, out: str, into: str = "") -> None:
-    """Put the connected disk aside, and connect another or leave the mount point empty."""
-    disk.rename(disk.with_name(out))
-    if into:
-        disk.with_name(into).rename(disk)
-    else:
-        disk.mkdir()
-
-
-def listed(machine: Machine, field: str) -> dict[str, Any]:
-    return {row["name"]: row[field] for row in machine.run("backup", "destinations").result["destinations"]}
 
 
 def delete(machine: Machine, session: str) -> list[str]:

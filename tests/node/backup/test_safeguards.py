@@ -7,9 +7,9 @@ from node.health.check_home import check_backup, records, records_and_redo_log
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DUE
 from node.store import Put
-from tests.node.alerts.test_busy_home import commit
+from tests.node.alerts.stored_rows import commit
 from tests.node.backup.machines import flip_a_bit
-from tests.node.backup.test_reports import chunks_at, printed
+from tests.node.backup.reports import chunks_at, printed
 
 pytestmark = pytest.mark.component
 

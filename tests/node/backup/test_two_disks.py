@@ -12,8 +12,7 @@ from node.backup.scheduler import back_up_job
 from node.cli import main
 from node.health.status import protection_status
 from node.home import disks
-from tests.node.backup.machines import Machine, files_in, flip_a_bit
-from tests.node.backup.test_rotation import listed, swap
+from tests.node.backup.machines import Machine, files_in, flip_a_bit, listed, swap
 from tests.node.hints import hints_in
 
 pytestmark = pytest.mark.component

@@ -13,31 +13,20 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import REWARD, BlockReward, Facts, ListCommitment, facts_proof, facts_root, list_root
-from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
+from node.chain.execution.evm import Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ADDRESSES, BASE_FEE, CONTRACTS, GAS_LIMIT, GenesisAccount, artefact
 from node.chain.execution.rows import MemoryRows
-from tests.contracts import world
 from tests.contracts.world import ACCOUNTS, BEGAN, SLOT_S, SPEC, Account, encoded
-from tests.node.chain.test_transactions import nested
+from tests.node.chain.nested_rlp import nested
+from tests.node.chain.payloads import LEADER, attributes, signed
 from tests.vectors.payloads import Allotted
 
 pytestmark = pytest.mark.component
 
 BUILDER: Any = PragueTransactionBuilder  # its annotations are narrower than the arguments it accepts
 OWNER, OTHER, *_ = ACCOUNTS
-LEADER = Address(b"\x99" * 20)
 NEWCOMER = Address(b"\x55" * 20)
 BEACON_ROOTS = Address(bytes.fromhex("000f3df6d732807ef1319fb7b8bb8522d0beac02"))
-
-
-def attributes(slot: int, *grants: Grant) -> Attributes:
-    return Attributes(
-        BEGAN + SLOT_S * slot, Digest(bytes([slot]) * 32), LEADER, Digest(bytes([100 + slot]) * 32), grants
-    )
-
-
-def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = 300_000) -> bytes:
-    return bytes(world.signed(who, nonce, to, data, gas).encode())
 
 
 def opening(who: Account, nonce: int, number: int = 0) -> bytes:

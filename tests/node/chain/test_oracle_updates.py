@@ -18,7 +18,7 @@ from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, SPEC, RewardChain
+from tests.node.chain.reward_chain import ACCOUNTS, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 

@@ -29,8 +29,8 @@ from node.chain.voting.governance import (
     set_parameter,
 )
 from tests.consensus.worlds import ChainBuilder
-from tests.node.chain.test_governance_api import Direct
-from tests.node.chain.test_paid import ACCOUNTS, SPEC, RewardChain
+from tests.node.chain.governance_hall import Direct
+from tests.node.chain.reward_chain import ACCOUNTS, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 

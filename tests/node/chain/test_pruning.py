@@ -20,9 +20,9 @@ from node.chain.pruning import ChainPruner
 from node.chain.voting.token_holders import accounts_in, blocks_between
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
-from tests.node.chain.test_accounts import SECRETS, SPEC, append_block, attributes
-from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import ME
+from tests.node.chain.branches import ME
+from tests.node.chain.busy_blocks import SECRETS, SPEC, append_block, attributes
+from tests.node.chain.governance_hall import Hall
 
 pytestmark = pytest.mark.component
 FIRST, ACCOUNTS = 8, 10

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
 from node.chain.execution.rlp_limits import DEPTH_MAX, check_depth, decode_rlp, encode_rlp
-from tests.node.chain.test_transactions import nested
+from tests.node.chain.nested_rlp import nested
 
 TREES = st.recursive(st.binary(max_size=80), lambda inner: st.lists(inner, max_size=5), max_leaves=20)
 

@@ -16,6 +16,7 @@ from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT
 from node.chain.execution.transactions import hash_of, intrinsic_gas, read, sign
 from node.chain.outbox_rows import BYTES_MAX
 from node.secp256k1 import HALF_ORDER, address_of
+from tests.node.chain.nested_rlp import nested
 
 CHAIN = 1_280
 TO = Address(b"\x11" * 20)
@@ -73,16 +74,6 @@ def test_legacy_and_access_list_transactions_are_decoded(kind: int, secret: byte
 def test_arbitrary_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(MalformedError):
         read(data, CHAIN)
-
-
-def nested(depth: int) -> bytes:
-    """Return RLP lists nested to the given depth."""
-    made = b""
-    for _ in range(depth):
-        size = len(made)
-        length = size.to_bytes((size.bit_length() + 7) // 8, "big")
-        made = (bytes([0xC0 + size]) if size < 56 else bytes([0xF7 + len(length)]) + length) + made
-    return made
 
 
 @pytest.mark.parametrize("depth", [10, 900, 20_000])

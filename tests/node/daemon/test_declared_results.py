@@ -8,7 +8,7 @@ import pytest
 from node.call_catalog import CALLS
 from node.exits import UsageError
 from tests.node.control.declared import checked_call
-from tests.node.sessions.test_network import Network, record, until
+from tests.node.sessions.networks import Network, record, until
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component

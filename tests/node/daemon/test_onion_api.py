@@ -33,7 +33,7 @@ from node.tor.rotation import OVERLAP_MS, RotatingOnion
 from node.tor.transport import OnionTransport, multiaddr
 from node.transport_setup import onion_keys, onion_since, save_onion_keys
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_network import Network, until
+from tests.node.sessions.networks import Network, until
 
 pytestmark = pytest.mark.component
 DAY_MS = 86_400_000

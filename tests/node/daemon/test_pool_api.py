@@ -20,8 +20,8 @@ from node.home.peer_names import PeerNames
 from node.wallet.vault import Secrets
 from tests.consensus.worlds import NETWORK, key
 from tests.node.control.declared import checked_call
-from tests.node.sessions.test_network import Network as Nodes
-from tests.node.sessions.test_network import until
+from tests.node.sessions.networks import Network as Nodes
+from tests.node.sessions.networks import until
 
 ACCOUNT = Address(b"p" * 20)
 OTHERS = [key(number).public for number in range(1, 65)]

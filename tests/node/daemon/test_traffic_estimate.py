@@ -12,7 +12,7 @@ from node.overlay.expected_traffic import monthly_bytes
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.limits import ReplicateLimits
 from tests.node.control.declared import checked_call
-from tests.node.sessions.test_network import Network
+from tests.node.sessions.networks import Network
 
 
 @pytest.mark.component

@@ -8,9 +8,9 @@ from node.commands.getting_started.status import _replica_lines
 from node.daemon.voter_departure import resignations_to_second, vote_handover
 from node.health.voter_changes import describe_handover
 from node.network_spec.storage_exclusion import is_excluded, next_marker
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_club import Club
-from tests.node.daemon.test_voter_status import finality
+from tests.node.daemon.finality import finality
 
 both_rules = pytest.mark.parametrize("rules", [2, 3])
 

@@ -11,15 +11,13 @@ import pytest
 import trio
 
 from consensus.blocks.finality import is_quorum, quorum_size
-from consensus.calendar import Timeline
-from consensus.ids import Millis
 from consensus.members.endorsement import Ballot
 from node.cli import parser
 from node.commands.operation import voters
 from node.console import Console
 from node.daemon.chain_status import chain_status
 from node.daemon.voter_api import VoterApi
-from node.daemon.voter_status import endorsers, finality_status, last_traces, role_of
+from node.daemon.voter_status import endorsers, last_traces, role_of
 from node.exits import CheckFailedError, UsageError
 from node.health import voter_changes
 from node.health.doctor import status_findings
@@ -27,14 +25,9 @@ from node.health.finality import describe_finality, describe_wait, explain_stall
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
+from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_club import Club
-
-CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
-
-
-def finality(club: Club, number: int) -> FinalityStatus:
-    return finality_status(club.up[number].participant, CALENDAR)
+from tests.node.daemon.finality import CALENDAR, finality
 
 
 def codes(finality: FinalityStatus, nodes: int = 3) -> list[str]:

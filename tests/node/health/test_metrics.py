@@ -6,34 +6,10 @@ from importlib.metadata import version
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.health.metrics import FORMER, format_metrics
+from tests.node.health.daemon_status import DAEMON_STATUS
 
 ABBREVIATED = {"s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", "m", "h", "d"}
 """Name parts that promtool treats as abbreviated units."""
-DAEMON_STATUS = {
-    "node": "ab" * 32,
-    "network": 'so "called" \\ net\nwork',
-    "hour": 7,
-    "tor": {"state": "up"},
-    "peers": ["cd" * 32, "ef" * 32],
-    "mesh": 2,
-    "contacts": 3,
-    "directory": 4,
-    "holders": 3,
-    "bytes_in": 1000,
-    "bytes_out": 2000,
-    "replicas_held": 5,
-    "replica_bytes": 6000,
-    "replica_bytes_most": 7000,
-    "sessions": 2,
-    "sessions_replicated": 1,
-    "sessions_missing": 0,
-    "copies_wanted": 3,
-    "chunks_owed": 9,
-    "replicas_owed": 20,
-    "disk_free": 10**10,
-    "home_disk_free": 10**9,
-    "steps": 10,
-}
 
 
 def test_prometheus_parses_the_metrics_with_their_labels() -> None:

@@ -1,53 +1,24 @@
 """Turning the recording of logins on and off. tests/system/test_record_at_login.py runs the entry."""
 
-import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from node.alerts import load_alerts
-from node.cli import main, parser
+from node.cli import parser
 from node.home.data_directory import Home
-from node.jobs import at_login
 from node.sessions.recording.request import RecordRequest
-from node.wallet import vault
-from node.wallet.vault import Secrets, seal_vault
+from tests.node.jobs.login_commands import Run, home, run
 from tests.node.wallet.software_tpm import machine
 
+__all__ = ["home", "run"]
+
+
 pytestmark = pytest.mark.component
-Run = Callable[..., tuple[int, dict[str, Any]]]
-
-
-@pytest.fixture
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    monkeypatch.setattr(vault, "OPS", 1)
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
-    monkeypatch.setattr(at_login, "SERVER_WAIT_S", 0)
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={tmp_path}/no-bus")
-    for name in ("LUCID_PASSPHRASE_FILE", "DISPLAY", "WAYLAND_DISPLAY"):
-        monkeypatch.delenv(name, raising=False)
-    monkeypatch.chdir(tmp_path)
-    home = Home(tmp_path / 'a "b" $c \\d 100%')
-    home.create()
-    home.vault.write_bytes(seal_vault(Secrets.generate(), b"a horse in the rain"))
-    Path("phrase").write_text("a horse in the rain\n")
-    return home
-
-
-@pytest.fixture
-def run(home: Home, capsys: pytest.CaptureFixture[str]) -> Run:
-    def typed(*words: str) -> tuple[int, dict[str, Any]]:
-        code = main(["--home", str(home.path), "--json", *words])
-        return code, json.loads(capsys.readouterr().out)
-
-    return typed
 
 
 def request_of(words: list[str]) -> RecordRequest:

@@ -15,7 +15,7 @@ from node.health.status import failed_work
 from node.home.data_directory import Home
 from node.jobs import at_login
 from node.jobs.start_at_login import login_start
-from tests.node.jobs.test_at_login import Run, home, run
+from tests.node.jobs.login_commands import Run, home, run
 
 __all__ = ["home", "run"]
 

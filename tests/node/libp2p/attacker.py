@@ -7,7 +7,7 @@ from consensus.signing import KeyPair
 from node.libp2p.connection import NoiseStream, agree_on_yamux
 from node.libp2p.multistream import proposal
 from node.libp2p.secure import Identity
-from tests.node.libp2p.test_yamux import DATA, SYN, frame
+from tests.node.libp2p.yamux_frames import DATA, SYN, frame
 from tests.node.net.swarms import until
 
 

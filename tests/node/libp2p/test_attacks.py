@@ -33,7 +33,7 @@ from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
 from node.net.swarm import PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received
 from tests.node.libp2p.attacker import Attacker
-from tests.node.libp2p.test_yamux import ACK, DATA, FIN, GO_AWAY, PING, RST, SYN, WINDOW, frame
+from tests.node.libp2p.yamux_frames import ACK, DATA, FIN, GO_AWAY, PING, RST, SYN, WINDOW, frame
 from tests.node.net.swarms import Node, SocketRig, keys_of, until
 
 pytestmark = pytest.mark.component

@@ -1,6 +1,5 @@
 """Yamux without I/O: two sessions against each other, and one against arbitrary input."""
 
-import struct
 from collections.abc import Callable
 from random import Random
 
@@ -11,13 +10,7 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError
 from node.libp2p.yamux import CONTROL_BYTES_MAX, WINDOW_BYTES, WINDOW_BYTES_MAX, Allowance, Yamux, YamuxStream
 from tests.examples import examples
-
-DATA, WINDOW, PING, GO_AWAY = range(4)
-SYN, ACK, FIN, RST = 1, 2, 4, 8
-
-
-def frame(kind: int, flags: int, number: int, value: int, body: bytes = b"", version: int = 0) -> bytes:
-    return struct.pack("!BBHII", version, kind, flags, number, value) + body
+from tests.node.libp2p.yamux_frames import ACK, DATA, FIN, PING, RST, SYN, WINDOW, frame
 
 
 class RecordingListener:

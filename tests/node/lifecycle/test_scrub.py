@@ -14,7 +14,7 @@ from node.sessions.open_home import open_store
 from node.store import Put
 from node.wallet.vault import seal_vault
 from tests.node.backup.machines import files_in, flip_a_bit
-from tests.node.backup.test_reports import printed
+from tests.node.backup.reports import printed
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, serving
 
 pytestmark = pytest.mark.component

@@ -4,7 +4,7 @@ import trio
 from trio.testing import memory_stream_pair
 
 from node.net.websockets import wrap_server_stream
-from tests.node.sharing.test_gateway import UPGRADE
+from tests.node.sharing.linked import UPGRADE
 
 PING, CLOSE = b"\x89\x80" + bytes(4), b"\x88\x80" + bytes(4)
 

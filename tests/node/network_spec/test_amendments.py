@@ -32,9 +32,9 @@ from node.network_spec.network_file import NetworkTerms, VoterSignature, open_te
 from node.network_spec.stage_revisions import with_payouts
 from pipeline.proofs.manifest import Signed
 from tests.consensus import clusters, worlds
-from tests.consensus.test_club import Club
+from tests.consensus.clubs import Club
 from tests.consensus.worlds import key
-from tests.node.network_spec.test_network_file import DEVNET, PAYOUTS
+from tests.node.network_spec.networks import DEVNET, PAYOUTS
 
 pytestmark = pytest.mark.component
 

@@ -24,7 +24,7 @@ from node.network_spec.network_file import FILE_BYTES_MAX, VOTER_PROOF_BYTES_MAX
 from node.web.middleware import BODY_BYTES_MAX, NETWORK_FILE_PATHS
 from tests.consensus import long_history
 from tests.consensus.worlds import key
-from tests.node.network_spec.test_network_file import AUTHOR, GENESIS, TERMS
+from tests.node.network_spec.networks import AUTHOR, GENESIS, TERMS
 from tests.node.web.clients import Operator, ann, csrf_of
 
 __all__ = ["ann"]

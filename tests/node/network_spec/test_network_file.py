@@ -13,11 +13,10 @@ from hypothesis import strategies as st
 from nacl.signing import VerifyKey
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Digest, Millis, NodeId
+from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.records import pack
 from consensus.replicas.terms import StorageTerms
-from consensus.signing import KeyPair
 from node.network_spec.network_file import (
     FILE_BYTES_MAX,
     TIMINGS,
@@ -25,7 +24,6 @@ from node.network_spec.network_file import (
     Carrier,
     Genesis,
     Mode,
-    NetworkTerms,
     PayingTerms,
     Timing,
     network_id,
@@ -37,23 +35,12 @@ from node.network_spec.network_file import (
     seal_terms,
     write_file,
 )
-from node.network_spec.payout_config import Payouts
 from pipeline.proofs.manifest import Signed
+from tests.node.network_spec.networks import AUTHOR, DEVNET, GENESIS, ME, PAYOUTS, STRANGER, TERMS, A, read
 from tests.vectors.make import ONION
 from tests.vectors.stored import vector
 
-AUTHOR, STRANGER = KeyPair.from_seed(bytes(32)), KeyPair.from_seed(b"\x01" * 32)
-ME = NodeId(AUTHOR.public)
-GENESIS = Genesis(
-    "test", Mode.MAINNET, ME, Millis(5), TIMINGS[Mode.MAINNET], LeaderRule.SORTITION, (ME,), 10, Carrier.TOR
-)
-TERMS = NetworkTerms(GENESIS, 1, Millis(5), (BootstrapNode(NodeId(b"\x07" * 32), (ONION,)),))
 TEXT = write_file(seal_terms(TERMS, AUTHOR), ["for people"])
-DEVNET = replace(GENESIS, mode=Mode.DEVNET, timing=TIMINGS[Mode.DEVNET], carrier=Carrier.LOOPBACK)
-
-
-def read(text: str) -> NetworkTerms:
-    return open_terms(read_file(text))
 
 
 @pytest.mark.parametrize("entry", vector("network_v1")["files"], ids=lambda entry: entry["terms"]["genesis"]["name"])
@@ -233,10 +220,6 @@ def test_mutated_and_resigned_body_is_rejected_or_valid(data: st.DataObject) -> 
 def test_oversized_file_is_rejected_before_decoding() -> None:
     with pytest.raises(MalformedError, match="at most"):
         read_file(TEXT + "\n" * FILE_BYTES_MAX)
-
-
-A = [Address(bytes([at]) * 20) for at in range(1, 9)]
-PAYOUTS = Payouts(Digest(b"\x01" * 32), *A[:5], signers=(*A[5:],), first_month=3)
 
 
 def test_newer_file_adds_payouts_and_keeps_the_network_id() -> None:

@@ -20,7 +20,7 @@ from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, defaults_of, differences, resolve, timing_of
 from node.testbed.devnet import NETWORK_FILE, create_nodes
 from node.testbed.trial import DaemonStep, TrialPlan, check_duration, read_plan
-from tests.netsim.test_network_rules import network_file
+from tests.netsim.network_files import network_file
 
 
 def simulated(scenario: str, settings: dict[str, int]) -> dict[str, int]:

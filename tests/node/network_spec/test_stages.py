@@ -2,19 +2,16 @@
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Digest, Millis
+from consensus.ids import Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UsageError
 from node.network_spec.network_file import (
     NetworkTerms,
-    PayingTerms,
-    StagedTerms,
     in_force,
     payouts_of,
     period_start,
@@ -23,32 +20,25 @@ from node.network_spec.network_file import (
     stages_of,
     write_file,
 )
-from node.network_spec.payout_config import TETHER, Payouts
 from node.network_spec.stage_revisions import check_keeps_stages, choose_period, describe_spans, ledger_spans
 from node.network_spec.stages import STAGES_MAX, PayoutStage
 from node.payouts.batches.batch import transactions
 from node.payouts.stages.stage_change import OUTDATED, apply_stages, read_applied
-from tests.node.network_spec.test_network_file import AUTHOR, GENESIS, PAYOUTS, read
-from tests.node.payouts.test_batch import BATCH
+from tests.node.network_spec.networks import (
+    AUTHOR,
+    FIRST,
+    GENESIS,
+    MIGRATED,
+    PAYOUTS,
+    REAL,
+    WHOLE,
+    B,
+    read,
+    stage,
+    staged,
+)
+from tests.node.payouts.batches import BATCH
 from tests.vectors.stored import vector
-
-MAINNET = Digest(bytes.fromhex("00000000000000001ebf88508a03865c71d452e25f4d51194196a1d22b6653dc"))
-B = [Address(bytes([at]) * 20) for at in range(20, 30)]
-FIRST = PayingTerms(GENESIS, 2, Millis(6), (), PAYOUTS)
-MIGRATED = replace(PAYOUTS, router=B[0], kyc_router=B[1], compliance=B[2], former_routers=PAYOUTS.all_routers)
-REAL = Payouts(MAINNET, TETHER, B[3], B[4], B[5], B[2], PAYOUTS.signers, 9, books=1)
-
-
-def stage(period: int, payouts: Payouts = PAYOUTS, fee: int = 0, **more: Any) -> PayoutStage:
-    """Return a stage that was signed in the period before its first."""
-    return replace(PayoutStage(period, period_start(FIRST, period - 1), payouts, fee * USDT), **more)
-
-
-def staged(*stages: PayoutStage) -> StagedTerms:
-    return StagedTerms(GENESIS, 2 + len(stages), Millis(7), (), PAYOUTS, stages)
-
-
-WHOLE = staged(stage(5, MIGRATED), stage(7, MIGRATED, 6), stage(9, REAL, 6))
 
 
 def test_stages_survive_the_file_and_tell_each_period_its_rules() -> None:

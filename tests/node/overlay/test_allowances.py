@@ -13,10 +13,8 @@ from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.tenancy.allowances import OwnerAllowances, SpaceRequest
 from node.overlay.replicas.tenancy.excess import HandoverState
 from node.overlay.rows import TransientRows
+from tests.node.overlay.replica_steps import OWNER, announce, club, min_replicas, set_quota
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
-from tests.node.overlay.test_eviction import min_replicas, set_quota
-from tests.node.overlay.test_exclusion import announce, club
-from tests.node.overlay.test_replicate import OWNER
 
 SIZE = 100
 SMALL = replace(FAST, quota_bytes=40 * SIZE)

@@ -8,9 +8,9 @@ import pytest
 from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, RejectReplica, Untimely
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.replicate import ROUND
+from tests.node.overlay.replica_eras import run
+from tests.node.overlay.replica_steps import DATA, OWNER, custody, settled
 from tests.node.overlay.replica_world import FAST, World, seed_of
-from tests.node.overlay.test_lasting_replicas import run
-from tests.node.overlay.test_replicate import DATA, OWNER, custody, settled
 
 SHORT_ERAS = replace(FAST, era_hours=3, overlap_hours=3)
 YEAR_HOURS = 8_766

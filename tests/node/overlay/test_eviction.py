@@ -1,25 +1,8 @@
 """A storage node whose quota shrinks hands over the excess replicas without ever reducing a chunk's replica count."""
 
-from consensus.ids import Digest, NodeId
-from node.overlay.machine import Finished
-from node.overlay.replica_protocol.host_messages import KeepAtMost, Lost
+from node.overlay.replica_protocol.host_messages import Lost
+from tests.node.overlay.replica_steps import DATA, OWNER, events, min_replicas, set_quota, settled
 from tests.node.overlay.replica_world import World
-from tests.node.overlay.test_replicate import DATA, OWNER, events, settled
-
-
-def set_quota(world: World, node: NodeId, size: int, *, at_once: bool = False) -> None:
-    site = world.sites[node]
-    world.step(site, "on_command", 55, KeepAtMost(size, at_once))
-    assert site.finished[-1] == Finished(55, None)
-
-
-def min_replicas(world: World, chunk: Digest, epochs: int) -> int:
-    """Run for some hours and return the chunk's lowest replica count."""
-    counts = []
-    for _ in range(12 * epochs):
-        world.run(1 / 12)
-        counts.append(len(world.holders(chunk)))
-    return min(counts)
 
 
 def test_leaving_node_is_replaced_before_it_deletes_replica() -> None:

@@ -4,24 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ids import Digest
 from node.overlay.replica_protocol.host_messages import Lost, StoragePolicy
+from tests.node.overlay.replica_steps import DATA, OWNER, announce, club, events, min_replicas, set_quota
 from tests.node.overlay.replica_world import FAST, World
-from tests.node.overlay.test_eviction import min_replicas, set_quota
-from tests.node.overlay.test_replicate import DATA, OWNER, events
-
-
-def announce(world: World, policy: StoragePolicy) -> None:
-    for site in world.sites.values():
-        world.step(site, "on_command", 56, policy)
-
-
-def club(size: int) -> tuple[World, Digest]:
-    world = World(size)
-    world.strike()
-    chunk = world.place(OWNER, DATA)
-    world.run(4)
-    return world, chunk
 
 
 @pytest.mark.parametrize(

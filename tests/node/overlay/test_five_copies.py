@@ -24,8 +24,8 @@ from node.overlay.replica_protocol.host_messages import (
 from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.tenancy.corrupt_senders import PAUSES_REPAIRS, CorruptSenders
 from node.overlay.rows import walk
+from tests.node.overlay.replica_steps import copies, counted
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
-from tests.node.overlay.test_sweep import copies, counted
 
 OWNER = node_id(0)
 

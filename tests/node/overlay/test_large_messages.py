@@ -11,8 +11,8 @@ from node.overlay.pubsub.gossip import TURN
 from node.overlay.pubsub.topics import GossipLimits
 from node.overlay.wire import Message, Rpc, encode_publish, encode_rpc
 from tests.node.overlay import gossip_world
+from tests.node.overlay.gossip_rig import AUTHOR, Rig, frames, message, published, reported
 from tests.node.overlay.gossip_world import TOPIC, World, node
-from tests.node.overlay.test_gossip import AUTHOR, Rig, frames, message, published, reported
 
 LIMITS = GossipLimits()
 BLOCK = 300_000

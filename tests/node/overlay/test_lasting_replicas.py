@@ -12,8 +12,9 @@ from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, Re
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.offers import allowance
 from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher
+from tests.node.overlay.replica_eras import announce, run
+from tests.node.overlay.replica_steps import DATA, OWNER, custody, events, receipt_of, reply_to, settled
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
-from tests.node.overlay.test_replicate import DATA, OWNER, custody, events, receipt_of, reply_to, settled
 
 SHORT_ERAS = replace(FAST, era_hours=6, overlap_hours=6, ranks_max=4)
 GB = 10**9
@@ -26,17 +27,6 @@ def grow(world, size):
     world.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in world.sites))
     for site in new:
         world.start(site)
-
-
-def announce(world):
-    for site in world.sites.values():
-        world.step(site, "on_registry", world.now // FAST.epoch_ms // world.limits.era_hours, world.registry)
-
-
-def run(world, epochs):
-    for _ in range(epochs):
-        announce(world)
-        world.run(1)
 
 
 def grown_network():

@@ -27,8 +27,7 @@ from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.custody import HOUR_MS
-from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, node_id, seed_of
-from tests.node.overlay.test_replicate import (
+from tests.node.overlay.replica_steps import (
     DATA,
     NOW,
     OWNER,
@@ -41,6 +40,7 @@ from tests.node.overlay.test_replicate import (
     settled,
     state,
 )
+from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, node_id, seed_of
 
 EPOCH_SLOTS = FAST.hour_slots
 FIRST, END = NOW - (PLACING_EPOCHS + SKEW_EPOCHS) * EPOCH_SLOTS, NOW + (1 + SKEW_EPOCHS) * EPOCH_SLOTS

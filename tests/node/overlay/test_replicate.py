@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT, segment_root
-from consensus.records import pack
 from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy, prove_segments, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, Registrant
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
@@ -43,51 +42,28 @@ from node.overlay.replica_protocol.replica_frames import (
     SegmentsAsked,
     SignedReceipt,
 )
-from node.overlay.replicas.custody import HOUR_MS, Custody, live_holders, read_incoming, read_row
+from node.overlay.replicas.custody import HOUR_MS, live_holders, read_incoming, read_row
 from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
 from node.overlay.replicas.replicate import ROUND
 from node.overlay.replicas.self_check import FIRST_REF
 from tests.examples import examples
-from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, encoded, node_id, seed_of, verify
+from tests.node.overlay.replica_steps import (
+    DATA,
+    NOW,
+    OWNER,
+    candidate,
+    custody,
+    events,
+    offer_of,
+    receipt_of,
+    refused,
+    reply_to,
+    settled,
+    state,
+)
+from tests.node.overlay.replica_world import FAST, NETWORK, Site, World, encoded, node_id, seed_of, verify
 
-OWNER = node_id(0)
-NOW = 1000 * FAST.hour_slots
-"""The slot in which every simulation starts."""
 NONCE = Digest(b"n" * 32)
-DATA = blake3(b"a sealed chunk").digest(length=3 * SEGMENT + 5)
-
-
-def state(thing: Any, seen: dict[int, int] | None = None) -> Any:
-    """Return a comparable snapshot of a state machine, without its callbacks. A shared part is described only once."""
-    seen = {} if seen is None else seen
-    match thing:
-        case int() | bytes() | str() | None:
-            return thing
-        case dict():
-            return [(state(key, seen), state(value, seen)) for key, value in thing.items()]
-        case list() | tuple():
-            return [state(item, seen) for item in thing]
-        case _ if callable(thing):
-            return None
-        case _ if id(thing) in seen:
-            return "part", seen[id(thing)]
-    seen[id(thing)] = len(seen)
-    if isinstance(thing, random.Random):
-        return thing.getstate()
-    names = [*getattr(thing, "__slots__", ()), *getattr(thing, "__dict__", {})]
-    return type(thing).__name__, [(name, state(getattr(thing, name), seen)) for name in names if hasattr(thing, name)]
-
-
-def settled(size: int = 12, epochs: float = 2, **options: Any) -> tuple[World, Digest]:
-    world = World(size, **options)
-    world.strike()
-    chunk = world.place(OWNER, DATA)
-    world.run(epochs)
-    return world, chunk
-
-
-def custody(site: Site, chunk: Digest) -> Custody:
-    return site.machine._custodies[chunk]
 
 
 def test_silence_of_storage_node_is_remembered_across_restart() -> None:
@@ -126,23 +102,6 @@ def test_live_replica_count_is_read_from_row_without_restoring() -> None:
     ):
         with pytest.raises(MalformedError):
             live_holders(broken)
-
-
-def events(world: World, kind: type) -> list[Any]:
-    return [fact for site in world.sites.values() for fact in site.events_of(kind)]
-
-
-def refused(site: Site, peer: NodeId, frame: bytes, exchange: int = 0) -> str:
-    """Assert that the frame is rejected once without a state change, and return the reason."""
-    before = state(site.machine)
-    actions = site.machine.on_frame(site.world.now, peer, frame, exchange)
-    assert state(site.machine) == before
-    match actions:
-        case [Noted(Rejected(told, reason))]:
-            assert told == peer
-            return reason
-        case _:
-            raise AssertionError(actions)
 
 
 def ignored_reason(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
@@ -491,14 +450,6 @@ def fresh() -> tuple[World, Digest, Site, Site, Site]:
     world, chunk = settled()
     by_number = {j: world.sites[node] for node, j in world.holders(chunk).items()}
     return world, chunk, by_number[0], by_number[1], by_number[2]
-
-
-def receipt_of(site: Site, chunk: Digest, **change: Any) -> SignedReceipt:
-    """Return a storage node's receipt with changed fields, re-signed by the node that it now names."""
-    own = custody(site, chunk).signed
-    assert own is not None
-    receipt = replace(read_receipt(own.packed, NETWORK), **change)
-    return SignedReceipt(pack(receipt), FakeSigner(receipt.holder).sign("receipt", receipt.network, pack(receipt)))
 
 
 def next_round(site: Site) -> list[Action]:
@@ -919,42 +870,6 @@ def test_receipt_validity_depends_only_on_its_era_and_the_previous_one(
 
 
 # Offers.
-
-
-def offer_of(
-    number: int, *, owner: NodeId = OWNER, size: int = 1000, opened: int = NOW, seed: int | None = None, j: int = 0
-) -> ReplicaOffer:
-    """Return an owner's offer for a chunk that has no data behind it."""
-    world = World(1)
-    site = Site(world, 0)
-    site.node = owner
-    site.machine = site.boot()
-    chunk = Digest(blake3(b"offered" + number.to_bytes(4, "big")).digest())
-    roots = tuple(Digest(bytes([part]) * 32) for part in range(3))
-    drawn = seed_of(opened + 2 if seed is None else seed)
-    (kept, *_) = site.machine.on_command(world.now, 1, Place(chunk, size, roots, opened, drawn))
-    assert isinstance(kept, Persist)
-    assert kept.value is not None
-    row = read_row(kept.value, NETWORK)
-    return ReplicaOffer(row.packed, row.signature, j, ())
-
-
-def candidate(**limits: Any) -> Site:
-    world = World(12, limits=replace(FAST, **limits))
-    world.strike()
-    return world.sites[node_id(3)]
-
-
-def reply_to(site: Site, offer: ReplicaOffer, peer: NodeId = OWNER, exchange: int = -5) -> OfferAnswer:
-    (send,) = [
-        action
-        for action in site.machine.on_frame(site.world.now, peer, frames.offer(offer), exchange)
-        if isinstance(action, Send) and action.exchange
-    ]
-    assert (send.peer, send.exchange) == (peer, exchange)
-    spoken = frames.read(send.frame)
-    assert isinstance(spoken, frames.ReplicaReply)
-    return spoken.answer
 
 
 def test_accepted_offer_is_persisted_and_fetched_from_sender() -> None:

@@ -14,8 +14,8 @@ from node.overlay.replica_protocol.host_messages import Challenged, ReadSegments
 from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits, Shedding
 from node.overlay.replicas import sampling
 from node.overlay.replicas.self_check import FIRST_REF
+from tests.node.overlay.replica_steps import DATA, OWNER, custody, events, refused, settled
 from tests.node.overlay.replica_world import FAST, World
-from tests.node.overlay.test_replicate import DATA, OWNER, custody, events, refused, settled
 
 pytestmark = pytest.mark.component
 MAINNET = ReplicateLimits()

@@ -11,8 +11,8 @@ from node.overlay.replica_protocol.host_messages import Challenged, KeepAtMost, 
 from node.overlay.replicas import custody_table
 from node.overlay.replicas.custody_index import HOLDINGS, rebuild
 from node.overlay.rows import TransientRows, walk
+from tests.node.overlay.replica_steps import OWNER, candidate, copies, counted, custody, offer_of, reply_to, settled
 from tests.node.overlay.replica_world import FAST, NETWORK, World
-from tests.node.overlay.test_replicate import OWNER, candidate, custody, offer_of, reply_to, settled
 
 pytestmark = pytest.mark.component
 SMALL = replace(FAST, watched_max=12, waiting_max=8, jobs_max=8, era_hours=48)
@@ -38,14 +38,6 @@ def run(world, epochs):
         for site in world.sites.values():
             world.step(site, "on_registry", world.now // SMALL.epoch_ms // SMALL.era_hours, world.registry)
         world.run(1)
-
-
-def copies(world, chunks):
-    return {len(world.holders(chunk)) for chunk in chunks}
-
-
-def counted(world, chunks):
-    return {world.sites[OWNER].machine.inventory.copies(chunk) for chunk in chunks}
 
 
 def assert_consistent(world):

@@ -6,8 +6,8 @@ from consensus.ids import Digest
 from node.overlay.machine import Finished
 from node.overlay.replica_protocol.host_messages import Lost, RepairStarted, WithdrawChunk
 from node.overlay.replica_protocol.replica_frames import encode_released
+from tests.node.overlay.replica_steps import DATA, OWNER, events, settled
 from tests.node.overlay.replica_world import World
-from tests.node.overlay.test_replicate import DATA, OWNER, events, settled
 
 
 def withdraw(world: World, chunk: Digest) -> None:

@@ -21,3 +21,8 @@ async def typed(home: Home, *words: str) -> tuple[int, str]:
         return await trio.to_thread.run_sync(run), output.getvalue()
     except CommandError as error:
         return error.code, f"{output.getvalue()}{error}"
+
+
+class Keyboard(StringIO):
+    def isatty(self) -> bool:
+        return True

@@ -18,17 +18,8 @@ from node.payouts.books.income import READINGS, UnreconciledError, ignore_progre
 from node.payouts.payrolls.payroll import PeriodSpan
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.tron.responses import SolidView, TronLog
-from tests.node.payouts.test_month_close import (
-    CALENDAR,
-    OTHER,
-    PAYOUTS,
-    TERMS,
-    TRON,
-    Paid,
-    calculator_of,
-    history,
-    period_end,
-)
+from tests.node.network_spec.networks import PAYOUTS
+from tests.node.payouts.periods import CALENDAR, OTHER, TERMS, TRON, Paid, calculator_of, history, period_end
 from tests.vectors.payroll import cashbook_page
 from tests.vectors.stored import vector
 

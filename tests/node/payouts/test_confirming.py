@@ -29,9 +29,9 @@ from node.tron.transactions import TrxTransfer
 from node.wallet.passphrases import unlock
 from node.wallet.rotation import rotate
 from pipeline.clock import wall_ms
-from tests.node.payouts.test_batch import BATCH, BOB
-from tests.node.payouts.test_recipients import Keyboard
-from tests.node.payouts.test_tron_account_api import ME, OTHER, PAYEE, SECRET, TRX, bank
+from tests.node.payouts.bank import ME, OTHER, PAYEE, SECRET, TRX, bank
+from tests.node.payouts.batches import BATCH, BOB
+from tests.node.payouts.commands import Keyboard
 
 pytestmark = pytest.mark.component
 

@@ -27,7 +27,7 @@ from node.tron import routers
 from node.tron.transactions import ContractCall
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payer import PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending, wall_clock
-from tests.node.payouts.test_treasury_api import owner
+from tests.node.payouts.treasury_signers import owner
 
 pytestmark = pytest.mark.component
 FIRST, SECOND, FROZEN, OPERATOR = PEOPLE[:4]

@@ -27,7 +27,7 @@ from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.outbox import TronOutbox
 from node.tron.transactions import EXPIRES_MS_MAX, SignedTransaction, TrxTransfer, draft, txid
-from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.network_spec.networks import PAYOUTS
 from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
 
 pytestmark = pytest.mark.component

@@ -23,10 +23,10 @@ from node.tron import routers
 from node.tron.routers import Caps, Disbursement
 from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import Tron, tron
-from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.network_spec.networks import PAYOUTS
 from tests.node.payouts.payer import INCOME, SIGNERS, FixedPayroll, paying, sending
+from tests.node.sandbox.faucet import _send
 from tests.node.sandbox.stage import PEOPLE, TRX
-from tests.node.sandbox.test_process import _send
 
 pytestmark = pytest.mark.component
 LIMIT = 1_000 * TRX

@@ -23,9 +23,10 @@ from node.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, ContractCall, Deploy, Operation, TrxTransfer, deployed_at, draft, txid
+from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.control.declared import checked_call, control_of
-from tests.node.payouts.test_tron_account_api import ME, OTHER, PAYEE, SECRET, TRX, USDT, Bank, bank
-from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.payouts.bank import ME, OTHER, PAYEE, SECRET, TRX, USDT, Bank, bank
+from tests.node.payouts.commands import Keyboard
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
@@ -88,11 +89,6 @@ def test_wallet_warns_of_a_lost_payment_and_does_not_sign_it(home: Path, typed: 
         assert (code, "burn address" in said, file.read_text()) == (1, True, text)
     code, _, said = typed("governance", "propose", "signers", *(f"0x{one.hex()}" for one in (ME, PAYEE, ZERO)))
     assert (code, "cannot sign" in said) == (2, True)
-
-
-class Keyboard(StringIO):
-    def isatty(self) -> bool:
-        return True
 
 
 @pytest.mark.parametrize(

@@ -17,12 +17,13 @@ from node.payouts.books.income import ignore_progress
 from node.payouts.payrolls.payroll import payment_id, payroll_hash, read_payroll
 from node.payouts.payrolls.period_close import PayrollCalculator, WrongPayrollError
 from node.payouts.payrolls.recompute import PayrollRecomputer
-from tests.node.payouts.test_month_close import (
+from tests.node.chain.branches import ME
+from tests.node.network_spec.networks import PAYOUTS
+from tests.node.payouts.payroll_shell import Shell
+from tests.node.payouts.periods import (
     CALENDAR,
     LATE,
-    ME,
     OTHER,
-    PAYOUTS,
     TERMS,
     Paid,
     calculator_of,
@@ -30,7 +31,6 @@ from tests.node.payouts.test_month_close import (
     node_from_checkpoint,
     period_end,
 )
-from tests.node.payouts.test_payroll_api import Shell
 
 pytestmark = pytest.mark.component
 

@@ -33,11 +33,11 @@ from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
 from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
-from tests.node.chain.test_governance_api import OTHER, Hall
-from tests.node.chain.test_outbox import ME, SECRET, SPEC
+from tests.node.chain.branches import ME, SECRET, SPEC
+from tests.node.chain.governance_hall import OTHER, Hall
 from tests.node.control.declared import checked_call, control_of
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending, wall_clock
-from tests.node.payouts.test_month_close import CALENDAR, GENESIS, SLOTS, TERMS, TRON, node_from_checkpoint
+from tests.node.payouts.periods import CALENDAR, GENESIS, SLOTS, TERMS, TRON, node_from_checkpoint
 
 pytestmark = pytest.mark.component
 NOW = Millis(1_000 * SPEC.began_s)

@@ -19,16 +19,7 @@ from node.tron.router_state import pending_change, settings_of
 from node.value_parsers import dollars
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payer import PayingNetwork, paying
-from tests.node.payouts.test_treasury_orders import (
-    EXCHANGE,
-    HOLDER,
-    OFFICE,
-    TO,
-    Signers,
-    close_period,
-    in_tmp,
-    signers_of,
-)
+from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, Signers, close_period, in_tmp, signers_of
 
 __all__ = ["in_tmp"]
 pytestmark = pytest.mark.component

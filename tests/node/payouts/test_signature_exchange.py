@@ -14,7 +14,7 @@ from node.payouts.batches.inbox import BATCHES_MAX, BatchInbox, list_batches
 from node.payouts.batches.signature_exchange import NO, NOT_ADMITTED, PROTOCOL, YES, SignatureExchange, _proof
 from node.secp256k1 import address_of, sign_digest
 from tests.node.net.swarms import Node, SocketRig, until
-from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, kyc_attestation
+from tests.node.payouts.batches import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, kyc_attestation
 
 pytestmark = pytest.mark.component
 

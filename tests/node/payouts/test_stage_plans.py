@@ -11,7 +11,7 @@ from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN
 from node.payouts.books.income import ignore_progress
 from node.payouts.stages.stage_calls import UPGRADE, StageArguments
 from node.payouts.stages.stage_plans import StagePlanner, StageTools
-from tests.node.network_spec.test_stages import FIRST
+from tests.node.network_spec.networks import FIRST
 
 
 async def planned_fee(fee: int) -> int:

@@ -16,8 +16,10 @@ from node.payouts.books.statement import Bookkeeper, EntryKind, Fund, available_
 from node.payouts.multisig.purposes import Purpose
 from node.payouts.payrolls.payroll import payment_id
 from node.tron.routers import PayoutReason
-from tests.node.payouts.test_month_close import ME, OTHER, PAYOUTS, TERMS, period_end
-from tests.node.payouts.test_payroll_api import Shell
+from tests.node.chain.branches import ME
+from tests.node.network_spec.networks import PAYOUTS
+from tests.node.payouts.payroll_shell import Shell
+from tests.node.payouts.periods import OTHER, TERMS, period_end
 from tests.vectors.payroll import NETWORK, RICH, payrolls
 
 pytestmark = pytest.mark.component

@@ -34,10 +34,10 @@ from node.tron.outbox import TronOutbox
 from node.tron.transactions import Operation, SignedTransaction, TrxTransfer, draft, txid
 from node.tron.worker_client import Tron, tron
 from node.wallet.signers import SignerChoice
-from node.wallet.vault import Secrets, seal_vault
-from tests.node.network_spec.test_network_file import PAYOUTS as NAMED
+from tests.node.network_spec.networks import PAYOUTS as NAMED
 from tests.node.payouts.commands import typed
-from tests.node.web.test_payouts_page import home_with_payouts
+from tests.node.payouts.payout_homes import home_with_payouts
+from tests.node.payouts.treasury_signers import owner
 
 FIRST = b"\5" * 32
 TREASURY = address_of(FIRST)
@@ -60,13 +60,6 @@ class TreasuryRig(NamedTuple):
         await self.outbox.put({(raw,): SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
         (row,) = await self.outbox.wait_all([(raw,)])
         assert row.state.name == "SOLID", row.reason
-
-
-def owner(folder: Path) -> tuple[Home, Secrets]:
-    home, secrets = Home(folder), Secrets.generate()
-    home.create()
-    home.vault.write_bytes(seal_vault(secrets, None))
-    return home, secrets
 
 
 @pytest.fixture

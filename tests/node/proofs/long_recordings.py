@@ -29,7 +29,7 @@ from pipeline.sources import sound
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from pipeline.video import boxes
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.screencast import Screencast
 from tests.pipeline.sessions import STARTED, Disk, Made, inline, recording, terms
 

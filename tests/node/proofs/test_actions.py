@@ -18,7 +18,7 @@ from node.proofs.verify import VerifyRequest, verify
 from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
 from pipeline.sealing import writer
-from tests.node.test_cli import home, passphrase, recorded, typed
+from tests.node.command_line import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component

@@ -17,9 +17,9 @@ from node.sessions.local import LocalSessions
 from pipeline.proofs.archive import entries
 from pipeline.proofs.timestamps import MANIFEST
 from pipeline.stream import Stream
+from tests.node.command_line import home, passphrase, recorded, typed
 from tests.node.proofs import long_recordings
 from tests.node.proofs.long_recordings import markers, record_desktop
-from tests.node.test_cli import home, passphrase, recorded, typed
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import archived
 from tests.released.archives import check_out_program

@@ -11,35 +11,21 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.ids import Digest
 from node.exits import UnavailableError
-from node.secp256k1 import sign_digest
 from node.testbed.sandbox.blocks import FAUCET_ADDRESS
 from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import (
-    BlockRef,
     SignedTransaction,
     TrxTransfer,
-    draft,
     txid,
 )
 from node.tron.worker_client import tron
+from tests.node.sandbox.faucet import _send
 from tests.node.sandbox.stage import PEOPLE, TRX
 
 pytestmark = pytest.mark.component
-
-
-async def _send(box: RunningSandbox, operation: Any, fee_limit: int = 0) -> SignedTransaction:
-    """Sign an operation with the faucet key, broadcast it, and check that it was acknowledged."""
-    head = await box.ask("sandbox/head")
-    ref = BlockRef(head["head"], Digest(bytes.fromhex(head["id"])))
-    raw = draft(operation, ref, head["ms"], head["ms"] + 60_000, fee_limit)
-    one = SignedTransaction(raw, (sign_digest(box.faucet, txid(raw)),))
-    said = await box.ask("wallet/broadcasthex", transaction=one.wire.hex())
-    assert said["result"], said
-    return one
 
 
 async def _outcome(box: RunningSandbox, one: SignedTransaction, where: str = "wallet") -> Any:

@@ -16,7 +16,7 @@ from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Participant
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.screencast import Screencast
 from tests.pipeline.sessions import STARTED, Made, seal, terms, told
 

@@ -27,8 +27,8 @@ from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from pipeline.child import child
 from pipeline.proofs.manifest import Participant, Role
+from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.search.recordings import GUEST, add_session, event, video
-from tests.node.test_cli import Typed, home, passphrase, typed
 from tests.pipeline.sessions import STARTED
 from tests.system.waiting import within
 

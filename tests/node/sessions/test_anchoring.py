@@ -6,23 +6,26 @@ from typing import Any
 import trio
 
 from consensus.calendar import Timeline
-from consensus.ids import Address, Digest, Millis, SessionId
+from consensus.ids import Address, Millis, SessionId
 from consensus.records import unpack
 from node.chain.contract_calls import Commitment, Order, anchor_head, close_session, commit_chunks, open_session
 from node.chain.executor import AnchoredSession, PayloadAt
 from node.chain.outbox import CallState, CallStatus
 from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer, anchored_session_json
 from node.sessions.records import StoreLedger
-from node.sessions.replicas.placement import Placement
 from node.store import Delete, Key, Put
 from node.testbed.doubles.memory_store import MemoryStore
-from pipeline.proofs.manifest import Signed, identity, sign
-from tests.pipeline.sessions import Made, small
-
-SLOT_MS = 1_000
-MADE = small()
-NETWORK, OWNER = MADE.opening.network, MADE.opening.owner
-ROOTS = tuple(Digest(bytes([number]) * 32) for number in (1, 2, 3))
+from pipeline.proofs.manifest import Signed, identity
+from tests.node.sessions.anchoring_doubles import (
+    MADE,
+    NETWORK,
+    OWNER,
+    ROOTS,
+    SLOT_MS,
+    FakeReplication,
+    ManualClock,
+    signed_records,
+)
 
 
 class FakeOutbox:
@@ -48,28 +51,6 @@ class FakeOutbox:
 
     def all_subjects(self) -> tuple[object, ...]:
         return tuple(dict.fromkeys(key[0] for key in self.at))
-
-
-class FakeReplication:
-    """A fake replication service that has placements for the given files."""
-
-    def __init__(self) -> None:
-        self.files: set[Digest] = set()
-
-    def placement(self, file: Digest) -> Placement | None:
-        if file not in self.files:
-            return None
-        return Placement(MADE.opening.session, 0, file, 100, 5, Digest(bytes(32)), ROOTS)
-
-
-class ManualClock:
-    """A manually set clock."""
-
-    def __init__(self) -> None:
-        self.ms = 0
-
-    def now(self) -> Millis:
-        return Millis(self.ms)
 
 
 class Scene:
@@ -99,11 +80,6 @@ class Scene:
         self.clock.ms += slots * SLOT_MS
         await self.anchoring._check(MADE.opening.session)
         return [key[1:] for key in self.outbox.orders]
-
-
-def signed_records(made: Made = MADE) -> tuple[Signed, list[Signed]]:
-    key = made.terms.ephemeral
-    return sign(made.opening, made.terms.identity, NETWORK), [sign(head, key, NETWORK) for head in made.heads]
 
 
 def test_session_is_opened_at_once_anchored_every_five_slots_and_closed() -> None:

@@ -20,10 +20,10 @@ from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.manifest import Signed
 from pipeline.stream import Stream
-from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import ME, SPEC, outbox
-from tests.node.payouts.test_month_close import node_from_checkpoint
-from tests.node.sessions.test_anchoring import SLOT_MS, FakeReplication, ManualClock, signed_records
+from tests.node.chain.branches import ME, SPEC, outbox
+from tests.node.chain.governance_hall import Hall
+from tests.node.payouts.periods import node_from_checkpoint
+from tests.node.sessions.anchoring_doubles import SLOT_MS, FakeReplication, ManualClock, signed_records
 from tests.pipeline.sessions import Made, retold, seal, terms
 
 pytestmark = pytest.mark.component

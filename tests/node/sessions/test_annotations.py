@@ -16,18 +16,13 @@ from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
 from tests.examples import examples
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import SECRETS, annotations_on, store_session
+from tests.node.store.index_edits import EDITS, Edit
 from tests.node.store.memory_chunks import MemoryChunks
-from tests.node.store.test_index import EDITS, Edit
 from tests.pipeline.sessions import small
 
-SECRETS = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
 STRANGER = Secrets(b"i" * 32, b"a" * 32, (b"x" * 32,))
 ONE, NOW = SessionId(b"1" * 32), Millis(1_700_000_000_000)
-
-
-def annotations_on(store: Store, secrets: Secrets = SECRETS) -> Annotations:
-    return Annotations(store, MemoryChunks(), secrets)
 
 
 async def rows(store: Store, table: str = TABLE) -> list[tuple[Key, bytes]]:

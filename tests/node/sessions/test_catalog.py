@@ -1,6 +1,5 @@
 """The catalog and catalog-based restore, tested on full nodes with in-memory swarms."""
 
-from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -16,7 +15,6 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.replica_protocol.host_messages import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
-from node.sessions.index.annotation_api import run_locally
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
@@ -28,50 +26,17 @@ from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_network import Network, record, until
+from tests.node.sessions.networks import call, held, network_with_storage_nodes, record, until, wait_until_replicated
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component
 
 
-@asynccontextmanager
-async def network_with_storage_nodes(folder, holders=3):
-    network = Network(folder)
-    async with AsyncExitStack() as stack:
-        keys = [network.server, *(Secrets.generate() for _ in range(holders - 1))]
-        daemons = [await stack.enter_async_context(network.node(secrets)) for secrets in keys]
-        yield network, daemons
-        assert not any(daemon.parts.failures for daemon in daemons)
-
-
-async def call(daemon, name, **arguments):
-    daemon.addresses = ()  # in-memory swarm addresses have no text form
-    return await run_locally(daemon.control.calls[name], arguments)
-
-
 async def exit_code_of_restore(daemon):
     """Run the command `restore --all` against a daemon."""
     daemon.opened.home.version.write_text("1\n")
     return await trio.to_thread.run_sync(main, ["--home", str(daemon.opened.home.path), "restore", "--all"])
-
-
-async def wait_until_replicated(owner, sessions):
-    """Wait until the given number of sessions and the index are replicated."""
-    with trio.fail_after(240):
-        while True:
-            status = await call(owner, "status")
-            if (
-                status["sessions_replicated"] == sessions
-                and status["index"]["copies"] >= 3
-                and owner.storage.catalog.is_safe()
-            ):
-                return status
-            await trio.sleep(0.1)
-
-
-def held(holders):
-    return [one.peer.replicate.inventory.totals for one in holders]
 
 
 async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path):

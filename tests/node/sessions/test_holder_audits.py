@@ -7,8 +7,8 @@ import pytest
 
 from consensus.replicas.terms import StorageTerms
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_network import Network, record, until
-from tests.node.sessions.test_small_networks import wait_until_replicated
+from tests.node.sessions.networks import Network, record, until
+from tests.node.sessions.small_networks import wait_until_replicated
 from tests.pipeline.sessions import small
 
 pytestmark = [pytest.mark.component, pytest.mark.long]  # challenges must be answered within 1.5 s

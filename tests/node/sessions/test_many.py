@@ -11,7 +11,7 @@ from node.store.rows import Interval, decode
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from tests.bench.sessions import rows_of
-from tests.node.sessions.test_network import Network, record, until
+from tests.node.sessions.networks import Network, record, until
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component

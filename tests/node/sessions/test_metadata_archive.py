@@ -13,7 +13,7 @@ from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.placement import Placement
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.sessions import small
 
 SECRETS = Secrets(bytes(32), bytes(range(32)), (b"a" * 32, b"b" * 32))

@@ -4,129 +4,32 @@ Everything is the daemon's real code except the process, the storage engine and 
 of 3 s.
 """
 
-import random
-import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from io import StringIO
 from pathlib import Path
 
 import pytest
 import trio
 
 from consensus.ids import Digest, Millis, NodeId, SessionId
-from consensus.params import LeaderRule
 from consensus.replicas.placement import REPLICAS, REVEALED
-from node.daemon.wiring import Daemon, build
-from node.home.data_directory import Home
-from node.home.settings import Config
-from node.log import EventLog
-from node.net.addresses import AddressBook
-from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
+from node.daemon.wiring import Daemon
 from node.overlay.replica_protocol.host_messages import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
-from node.sessions.open_home import OpenHome
-from node.sessions.recording.journal_lock import recording_lock
 from node.sessions.records import load_one, summarise
 from node.sessions.replicas.placement import DOSSIERS, stored_replication
-from node.sessions.replicas.restoration import RestoreProgress
-from node.store import Key, Put, Store
-from node.store.chunks.files import ChunkFiles
+from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore
-from node.testbed.doubles.memory_swarm import MemoryNetwork
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.networks import Network, RowSnapshot, record, restore_chunks, until
 from tests.node.store.memory_chunks import MemoryChunks
-from tests.pipeline.sessions import Made, small
-from tests.system.waiting import awaited
+from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component
-FIRST = bytes((0x89, 0x06)) + (1).to_bytes(8, "big")
-"""Address of the first swarm in a MemoryNetwork."""
-
-
-class Network:
-    """A devnet whose nodes connect in memory."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder, self.meeting = folder, MemoryNetwork()
-        self.server = Secrets.generate()
-        author = NodeId(self.server.identity.public)
-        genesis = Genesis(
-            "test",
-            Mode.DEVNET,
-            author,
-            Millis(time.time_ns() // 1_000_000),
-            Timing(1, 3, 3, 12, 100, 610, 30),
-            LeaderRule.SORTITION,
-            (author,),
-            0,
-            Carrier.LOOPBACK,
-        )
-        self.terms = NetworkTerms(genesis, 1, Millis(0), (BootstrapNode(author, ("/ip4/127.0.0.1/tcp/1",)),))
-        self.made = 0
-
-    @asynccontextmanager
-    async def node(
-        self, secrets: Secrets, *, replicas_gb: int = 1, store: MemoryStore | None = None
-    ) -> AsyncIterator[Daemon]:
-        """Run a node with these keys, on `store` or on an empty store."""
-        self.made += 1
-        home = Home(self.folder / str(self.made))
-        home.path.mkdir()
-        store = store or MemoryStore()
-        opened = OpenHome(home, Config(replicas_gb=replicas_gb), secrets, store, ChunkFiles(home.chunks))
-        me = NodeId(secrets.identity.public)
-        book = AddressBook(me, {self.terms.bootstrap[0].node: [FIRST]})
-        swarm = self.meeting.swarm(me, book.locate, random.Random(self.made))
-        daemon = await build(opened, self.terms, swarm, book, None, EventLog(out=StringIO()))
-        async with trio.open_nursery() as nursery:
-            await nursery.start(daemon.run)
-            yield daemon
-            nursery.cancel_scope.cancel()
-
-
-async def until(what: Callable[[], bool]) -> None:
-    """Wait for a condition that takes many exchanges, with a timeout long enough for busy machines."""
-    await awaited("expected state", what, 240)
-
-
-async def record(daemon: Daemon, made: Made) -> None:
-    """Store a closed session as a recorder running beside the daemon would."""
-    for chunk in made.chunks:
-        daemon.opened.chunks.put(chunk.file, memoryview(made.files[chunk.file]))
-    store = daemon.opened.store
-    assert isinstance(store, MemoryStore)
-    with recording_lock(daemon.opened.home.journals.ensure(made.opening.session)):
-        await store_session(store, made)
-    daemon.sessions.notify_sealed(made.opening.session)
-
-
-class RowSnapshot:
-    """A snapshot of a store's rows that can be read without trio."""
-
-    def __init__(self, rows: dict[tuple[str, Key], bytes]) -> None:
-        self._rows = rows
-
-    @classmethod
-    async def of(cls, store: Store) -> "RowSnapshot":
-        return cls({(table, key): row for table in ("replicas", DOSSIERS) async for key, row in store.scan(table)})
-
-    def get(self, table: str, key: Key) -> bytes | None:
-        return self._rows.get((table, key))
 
 
 def copies(daemon: Daemon, files: list[Digest]) -> int:
     return min((daemon.replication.copies(file) for file in files), default=0)
-
-
-async def restore_chunks(daemon: Daemon, session: SessionId) -> int:
-    progress = RestoreProgress()
-    await daemon.storage.restoration.restore_chunks(session, progress)
-    assert progress.chunks_missing == 0, progress.reason
-    return progress.chunks
 
 
 async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) -> None:

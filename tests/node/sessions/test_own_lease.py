@@ -13,7 +13,7 @@ from node.network_spec.timeline import calendar_of
 from node.overlay.replicas.tenancy.lease_rows import OWN_RENEWAL
 from node.sessions.storage.own_lease import OVERDUE_MS, describe_own_lease, read_own_lease
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_network import Network, RowSnapshot, record, until
+from tests.node.sessions.networks import Network, RowSnapshot, record, until
 from tests.pipeline.sessions import small
 
 YEAR_MS = 365 * 86_400_000

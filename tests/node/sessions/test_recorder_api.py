@@ -32,7 +32,7 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
 from pipeline.proofs.manifest import GAPS_MAX, GapNote, Signed, sign
 from pipeline.stream import Stream
-from tests.node.sessions.test_records import gaps
+from tests.node.sessions.stored_sessions import gaps
 from tests.pipeline.sessions import Made, small
 
 

@@ -7,14 +7,15 @@ import pytest
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
-from consensus.records import pack, unpack
+from consensus.records import pack
 from node.sessions.export.proof_bundle import proofs
 from node.sessions.records import SessionRecords, StoreLedger, load, load_open, sessions
 from node.store import CommitConflictError, Key, Put
 from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.bundle import verify
-from pipeline.proofs.manifest import GapNote, Manifest, Signed, sign
+from pipeline.proofs.manifest import Manifest, sign
 from pipeline.stream import Stream
+from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.sessions import STARTED, Made, seal, small, terms
 
 
@@ -42,23 +43,6 @@ class Rows:
 async def snapshot_of(store: MemoryStore) -> Rows:
     tables = ("sessions", "chunks", "files", "heads", "manifests", "summaries")
     return Rows({table: [row async for row in store.scan(table)] for table in tables})
-
-
-async def store_session(store: MemoryStore, made: Made, *, close: bool = True) -> None:
-    """Store a session as its recorder does."""
-    ledger, network = StoreLedger(store, made.opening.session), made.opening.network
-    await ledger.opened(sign(made.opening, made.terms.identity, network))
-    for chunk in made.chunks:
-        await ledger.sealed(chunk, gaps(made, chunk.stream, chunk.index))
-    for head in made.heads:
-        await ledger.headed(sign(head, made.terms.ephemeral, network))
-    if close:
-        await ledger.closed(unpack(Signed, made.signed_manifest()))
-
-
-def gaps(made: Made, stream: Stream, index: int) -> list[GapNote]:
-    counts = [0, *(chunk.gaps for chunk in made.chunks if chunk.stream is stream)]
-    return [gap for gap in made.manifest.gaps if gap.stream is stream][counts[index] : counts[index + 1]]
 
 
 async def load_session(store: MemoryStore, made: Made) -> SessionRecords:

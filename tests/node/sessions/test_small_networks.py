@@ -5,38 +5,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import trio
 
 from consensus.encoding import encode
 from consensus.ids import Millis
 from node.commands.getting_started.status import _sessions
-from node.daemon.wiring import Daemon
 from node.health.monitor import OWED_MS, check_replicas_owed
 from node.sessions.protection import LEVELS
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import CopiesWanted, read_copies_wanted, stored_replication
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_network import Network, record, restore_chunks, until
+from tests.node.sessions.networks import Network, record, restore_chunks, until
+from tests.node.sessions.small_networks import wait_until_replicated
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component
-
-
-async def wait_until_replicated(owner: Daemon, copies: int) -> None:
-    """Wait until the totals, the session's row and the session index all show this number of copies."""
-    with trio.fail_after(240):
-        while True:
-            totals, (row,) = await owner.storage.review.totals(), await owner.sessions.progress()
-            index = owner.storage.catalog.status(totals["copies_wanted"])
-            actual = totals["copies_wanted"], totals["sessions_replicated"], row["copies"], row["state"]
-            if (
-                actual == (copies, 1, copies, "replicated")
-                and index["copies"] >= copies
-                and owner.storage.catalog.is_safe()
-            ):
-                break
-            await trio.sleep(0.1)
-    assert (totals["replicas_owed"], totals["owed_since"], row["owed"], row["filed"]) == (0, 0, 0, True)
 
 
 @pytest.mark.parametrize("others", [1, 2])

@@ -12,22 +12,15 @@ from consensus.ids import Digest
 from node.cli import main
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.open_home import open_store
-from node.sessions.storage.offload import ChunkOffloader
-from node.sessions.storage.tiers import chunks_of, offload_settings
+from node.sessions.storage.tiers import chunks_of
 from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
+from tests.node.backup.machines import restore_with_keys
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
-from tests.node.backup.test_backups import restore_with_keys
-from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.sessions.stored_sessions import offload_all
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
-
-
-async def offload_all(home: Home) -> int:
-    """Offload every eligible chunk and return the count."""
-    async with open_store(home) as store:
-        return await ChunkOffloader(offload_settings(home), bytes(32), store, chunks_of(home)).run_once()
 
 
 def test_recording_offloaded_to_a_bucket_works_with_all_commands(

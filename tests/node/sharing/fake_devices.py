@@ -54,3 +54,9 @@ class FakeDevices:
 
     def fit_link(self, rate):
         self.rate = rate
+
+
+MONITORS = [
+    {"name": "left", "x": 0, "y": 0, "width": 320, "height": 360},
+    {"name": "right", "x": 320, "y": 0, "width": 320, "height": 360},
+]

@@ -25,8 +25,8 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.manifest import Role, consent
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 from pipeline.stream import Fragment
+from tests.node.sharing.desktop_harness import KEYS, NETWORK, OPENING, DesktopHarness
 from tests.node.sharing.guest_model import LEVELS, Model, ModelGuest
-from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, DesktopHarness
 
 FILES = {"small": b"small", "other": b"another", "large": bytes(3 * PIECE_BYTES + 1), "tool.exe": b"MZ", "empty": b""}
 UPLOAD = PNG + b"in two parts"

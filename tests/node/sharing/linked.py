@@ -13,7 +13,8 @@ from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.links.gateway import Gateway
 from node.sharing.links.link import FINGERPRINT_BYTES, Link
-from tests.node.sharing.test_desktop import OPENING, DesktopHarness
+from node.tor.onion import onion_of
+from tests.node.sharing.desktop_harness import OPENING, DesktopHarness
 
 OWNER = KeyPair.from_seed(b"o" * 32)
 
@@ -56,3 +57,10 @@ async def linked_desktop(**options):
         await nursery.start(stage.gateway.run, listener)
         yield stage
         nursery.cancel_scope.cancel()
+
+
+LINK = Link(f"{onion_of(bytes(32))}.onion", b"s" * 16, OWNER.public[:16])
+UPGRADE = (
+    b"GET /desk HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n"
+)

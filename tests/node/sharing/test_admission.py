@@ -19,8 +19,7 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.rights import Right
 from pipeline.stream import Fragment
-from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, at_once, desktop_harness
-from tests.node.sharing.test_host_commands import Owner
+from tests.node.sharing.desktop_harness import KEYS, NETWORK, OPENING, Owner, at_once, desktop_harness
 
 __all__ = ["at_once"]
 pytestmark = pytest.mark.usefixtures("at_once")

@@ -16,8 +16,7 @@ from node.home.data_directory import Home
 from node.sharing import desktop_api
 from node.sharing.protocol import OWNER, SharingMessageKind
 from tests.node.control.declared import assert_declared
-from tests.node.sharing.test_desktop import KEYS, desktop_harness
-from tests.node.sharing.test_host_commands import Owner
+from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness
 
 SESSIONS = ["ab" * 32, "ac" * 32, "bb" * 32, "cc" * 32]
 

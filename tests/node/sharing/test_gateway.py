@@ -25,23 +25,16 @@ from node.sharing.links.gateway_connections import (
     STRANGERS_MAX,
     GatewayConnections,
 )
-from node.sharing.links.link import Link, is_link, read_link
+from node.sharing.links.link import is_link, read_link
 from node.sharing.links.link_handshake import MESSAGE_BYTES, GuestHandshake, OwnerHandshake
 from node.sharing.protocol import BadMessageError, SharingMessage
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.sharing.view_receipts import receipt_fields
-from node.tor.onion import onion_of
 from pipeline.proofs.delivery import Delivery, ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import Signed
 from pipeline.video.boxes import time_of
-from tests.node.sharing.linked import OWNER, LinkedHarness, linked_desktop
-from tests.node.sharing.test_desktop import EPOCH, KEYS, NETWORK, OPENING, FakeGuest
-
-LINK = Link(f"{onion_of(bytes(32))}.onion", b"s" * 16, OWNER.public[:16])
-UPGRADE = (
-    b"GET /desk HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n"
-)
+from tests.node.sharing.desktop_harness import EPOCH, KEYS, NETWORK, OPENING, FakeGuest
+from tests.node.sharing.linked import LINK, OWNER, UPGRADE, LinkedHarness, linked_desktop
 
 
 @asynccontextmanager

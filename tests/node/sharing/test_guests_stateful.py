@@ -23,8 +23,8 @@ from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.policy import Hours
 from pipeline.proofs.rights import RIGHT_NAMES
 from tests.examples import EXAMPLES
+from tests.node.sharing.desktop_harness import KEYS
 from tests.node.sharing.guest_world import FILES, STEPS, World
-from tests.node.sharing.test_desktop import KEYS
 from tests.repeatable import FUZZING, seed_scheduler
 
 SESSION_STEPS = 150

@@ -20,7 +20,7 @@ from node.sharing.input.devices import Devices, NoInputInjector
 from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import Right
-from tests.node.sharing.test_desktop import KEYS, OPENING
+from tests.node.sharing.desktop_harness import KEYS, OPENING
 
 MOUSE_ONLY = replace(UNRESTRICTED, rights=("mouse",))
 

@@ -5,27 +5,23 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 import trio
 
-from consensus.ids import NodeId
 from node.admin_log.files import LogFiles
 from node.control.schema import check_arguments
 from node.exits import CheckFailedError, UsageError
 from node.home.data_directory import Home
-from node.sessions.recording.recorder import Recorder
-from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import OBEY
 from node.sharing.host.command_log import log_host_command
-from node.sharing.host.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
+from node.sharing.host.host_commands import HostCommand, command_from_args, parse_command
 from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import SharingMessageKind
-from node.sharing.reconnect import ReconnectEndpoint
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import CONTROL, RIGHT_NAMES
-from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
+from tests.node.sharing.desktop_harness import KEYS, OPENING, Owner, desktop_harness
 from tests.system.waiting import within
 
 SAME: list[tuple[str, dict[str, Any]]] = [
@@ -55,29 +51,6 @@ def test_invalid_input_is_ignored_or_raises_usage_error() -> None:
         with suppress(UsageError):
             check_arguments(OBEY.arguments, {"session": "", **args})
             assert {*command_from_args(args).rights} <= {*RIGHT_NAMES}
-
-
-class Owner:
-    """The owner's command handler for a desktop without a display."""
-
-    def __init__(self, stage: DesktopHarness, folder: Path, **options: Any) -> None:
-        self.output, self.offered, self.recorder = list[str](), list[Any](), Recorder()
-        files = SharedFiles(folder / "files", stage.desk)
-        self.orders = HostCommandHandler(
-            stage.desk,
-            cast(ReconnectEndpoint, self),
-            files,
-            self.recorder,
-            lambda role: role.name,
-            self.output.append,
-            **options,
-        )
-
-    def offer(self, guest: NodeId, role: Role, days: int) -> None:
-        self.offered.append((guest, role, days))
-
-    async def execute(self, **args: Any) -> Any:
-        return await self.orders.execute(command_from_args(args))
 
 
 async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path) -> None:

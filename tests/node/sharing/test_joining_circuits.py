@@ -8,8 +8,8 @@ import trio
 
 from node.sharing.circuits.messages import CircuitMessage, CircuitMessageType, read_circuit_message
 from node.sharing.protocol import SharingMessageKind as Kind
+from tests.node.sharing.desktop_harness import KEYS, FakeGuest
 from tests.node.sharing.linked import linked_desktop
-from tests.node.sharing.test_desktop import KEYS, FakeGuest
 
 PING = CircuitMessage(CircuitMessageType.PING, (0, 7, 0))
 

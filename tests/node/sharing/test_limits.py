@@ -17,8 +17,16 @@ from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.proofs.rights import Right
-from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, DesktopHarness, FakeGuest, at_once, desktop_harness
-from tests.node.sharing.test_shared_folder import _impatient, transfer_harness
+from tests.node.sharing.desktop_harness import (
+    KEYS,
+    NETWORK,
+    OPENING,
+    DesktopHarness,
+    FakeGuest,
+    at_once,
+    desktop_harness,
+)
+from tests.node.sharing.transfer_harness import _impatient, transfer_harness
 
 __all__ = ["_impatient", "at_once"]  # _impatient shortens the delays of file transfers
 

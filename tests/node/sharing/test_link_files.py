@@ -13,8 +13,8 @@ from node.sharing.links.link_handshake import GuestHandshake
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.rights import Right
+from tests.node.sharing.desktop_harness import KEYS, FakeGuest
 from tests.node.sharing.linked import linked_desktop
-from tests.node.sharing.test_desktop import KEYS, FakeGuest
 from tests.system.waiting import PATIENCE_S
 
 CONTENT = random.Random(2).randbytes(300_000)

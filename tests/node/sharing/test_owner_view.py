@@ -1,11 +1,8 @@
 """What the owner is asked on the desktop, and what the answers do. tests/system/test_admitting.py clicks them."""
 
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -18,49 +15,16 @@ from node.sharing.host import owner_view
 from node.sharing.host.host_commands import HostCommandHandler
 from node.sharing.host.links import LinkSharing
 from node.sharing.host.owner_view import UNREACHABLE, OwnerView
-from node.sharing.indicator import Question
-from node.sharing.indicator.view import SharedArea
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.protocol import SharingMessageKind
 from node.tor.interface import LatestStatus, TorState, TorStatus
 from node.tor.onion import onion_of
 from pipeline.proofs.rights import CONTROL, Right
-from tests.node.sharing.test_desktop import KEYS, DesktopHarness, FakeGuest, desktop_harness
-from tests.node.sharing.test_host_commands import Owner
+from tests.node.sharing.desktop_harness import KEYS, desktop_harness
+from tests.node.sharing.owner_prompts import arrive, asked, no_session_bus, viewed
 from tests.system.waiting import awaited
 
-
-@pytest.fixture(autouse=True)
-def no_session_bus(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)
-
-
-@asynccontextmanager
-async def viewed(
-    folder: Path, display: str = "wayland-0", *, blocks_input: bool = False, **options: Any
-) -> AsyncIterator[tuple[DesktopHarness, OwnerView]]:
-    async with desktop_harness(**options) as stage, trio.open_nursery() as nursery:
-        owner = Owner(stage, folder)
-        say = owner.output.append
-        view = OwnerView(owner.orders, display, say, say, blocks_input=blocks_input, area=SharedArea())
-        await nursery.start(view.run)
-        yield stage, view
-        nursery.cancel_scope.cancel()
-
-
-async def arrive(stage: DesktopHarness, number: int, level: Level | None = None, *, watches: bool = False) -> FakeGuest:
-    """Connect a guest, who waits unless a level is given."""
-    guest = stage.connect(KEYS[number])
-    await guest.join(stage.desk.invite(1_000, watches=watches)[0])
-    if level:
-        stage.desk.admit(stage.desk.guest_list.waiting[-1], level)
-        await awaited("admission", lambda: any(one.node == guest.keys.public for one in stage.desk.guests))
-    return guest
-
-
-async def asked(view: OwnerView, text: str) -> Question:
-    question: Question = await awaited(text, lambda: (shown := view.view().question) and text in shown.text and shown)
-    return question
+__all__ = ["no_session_bus"]
 
 
 @pytest.mark.parametrize(

@@ -14,13 +14,10 @@ from node.sharing.guest.viewer import Visit
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind
 from tests.browser import Browser, browser
+from tests.node.sharing.fake_devices import MONITORS
 
 pytestmark = pytest.mark.component
 
-MONITORS = [
-    {"name": "left", "x": 0, "y": 0, "width": 320, "height": 360},
-    {"name": "right", "x": 320, "y": 0, "width": 320, "height": 360},
-]
 LIMIT_S = 30
 
 

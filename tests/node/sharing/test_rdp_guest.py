@@ -11,7 +11,7 @@ import trio
 from node.exits import UnavailableError
 from node.sharing.guest.rdp_guest import SOCKETS, RdpVisit, owner_of
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from tests.node.sharing.test_viewer import INVITATION
+from tests.node.sharing.served_viewer import INVITATION
 from tests.system.waiting import PATIENCE_S
 
 TABLE = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

@@ -32,7 +32,7 @@ from node.sharing.reconnect_grants import (
 )
 from node.wallet import reconnect_phrase
 from pipeline.proofs.manifest import Role
-from tests.node.sharing.test_desktop import KEYS, OPENING
+from tests.node.sharing.desktop_harness import KEYS, OPENING
 from tests.system.waiting import PATIENCE_S
 
 HOST, GUEST, STRANGER = KEYS[:3]

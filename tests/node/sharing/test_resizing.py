@@ -18,7 +18,7 @@ from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display, screen_size
 from tests.injecting import play
-from tests.system.test_screen import CapturedStream, capture_during
+from tests.system.screens import CapturedStream, capture_during
 from tests.system.waiting import within
 
 

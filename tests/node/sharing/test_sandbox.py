@@ -18,7 +18,7 @@ from node.sharing.sandbox.abstract_sockets import SocketBarrier, available_barri
 from node.sharing.sandbox.guest_folders import guest_folders
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import authority
-from tests.node.sharing.test_virtual_desktop import walls
+from tests.node.sharing.walls import walls
 
 __all__ = ["walls"]
 

@@ -15,9 +15,8 @@ from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import recording_lock
 from node.sharing.host.sockets import serve_owner
 from node.sharing.protocol import OWNER
-from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
-from tests.node.sharing.test_host_commands import Owner
-from tests.node.test_cli import home, passphrase, typed
+from tests.node.command_line import home, passphrase, typed
+from tests.node.sharing.desktop_harness import KEYS, OPENING, DesktopHarness, Owner, desktop_harness
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component

@@ -21,7 +21,7 @@ from node.sharing.protocol import SharingMessage, SharingMessageKind
 from pipeline.child import child
 from tests.injecting import KEYS, Desktop, desktop, play
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
-from tests.node.sharing.test_page import MONITORS
+from tests.node.sharing.fake_devices import MONITORS
 from tests.system.waiting import awaited
 from tests.windowed import BROWSERS, REAL_FOCUS, Window, windowed
 

@@ -1,36 +1,14 @@
 """The guest's viewer is served to the guest's browser, but not to other sites that know the port."""
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from typing import Any
-
 import pytest
 import trio
 from trio_websocket import ConnectionClosed, wrap_client_stream
 
-from consensus.ids import Millis, NodeId, SessionId
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sharing.guest.viewer import Visit
-from node.sharing.invitation import Invitation, read
+from node.sharing.invitation import read
+from tests.node.sharing.served_viewer import INVITATION, visit
 from tests.system.waiting import PATIENCE_S
-
-INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), b"0123456789abcdef", Millis(9))
-
-
-@asynccontextmanager
-async def visit(
-    error: Exception | None = None, print_line: Callable[..., None] = lambda *_: None
-) -> AsyncIterator[Visit]:
-    def ask(_call: object, _args: dict[str, Any], _fd: int | None) -> dict[str, Any]:
-        if error is not None:
-            raise error
-        return {}
-
-    one = Visit(ask, INVITATION, print_line, trio.sleep_forever)
-    async with trio.open_nursery() as nursery:
-        await nursery.start(one.run)
-        yield one
-        nursery.cancel_scope.cancel()
 
 
 async def http_get(one: Visit, target: str, **headers: str) -> str:

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
@@ -17,8 +16,12 @@ from node.sharing.host import virtual_desktop
 from node.sharing.host.virtual_desktop import fresh_desktop
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
+from tests.node.sharing.walls import walls
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
+
+__all__ = ["walls"]
+
 
 OWNER = """
 import sys
@@ -40,15 +43,6 @@ async def main():
             await trio.sleep(0.5)
 trio.run(main)
 """
-
-
-@pytest.fixture
-def walls() -> None:
-    """Skip the test if bubblewrap cannot create namespaces, as in a chroot and some containers."""
-    wall = ["bwrap", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--", "true"]
-    refused = subprocess.run(wall, capture_output=True, check=False, text=True)
-    if refused.returncode:
-        pytest.skip(f"this machine gives bubblewrap no namespaces: {refused.stderr.strip()}")
 
 
 @pytest.mark.system

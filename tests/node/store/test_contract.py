@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from pathlib import Path
-from random import Random
 
 import pytest
 import trio
@@ -29,6 +28,7 @@ from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples
 from tests.node.store.memory_chunks import MemoryChunks
+from tests.node.store.sample_rows import many_rows
 
 Engine = Callable[[Path], AbstractAsyncContextManager[Store]]
 
@@ -157,17 +157,6 @@ async def test_a_scan_longer_than_a_page_misses_nothing_in_either_direction(engi
                 assert await rows(store.scan(table, start=key, reverse=True)) == expected[: at + 1][::-1]
                 assert await rows(store.scan(table, start=(*key, 0))) == expected[at + 1 :]
         assert await rows(store.scan("many", limit=PAGE_ROWS + 1)) == many[: PAGE_ROWS + 1]
-
-
-def many_rows(count: int) -> dict[tuple[str, Key], bytes]:
-    """Return rows in several tables, with keys of all types and of 15 to over 400 bytes, so that key orders differ."""
-    random = Random(31)
-    rows = dict[tuple[str, Key], bytes]()
-    for number in range(count):
-        length = random.choice([0, 1, 2, 7, 32, 33, 64]) if number % 100 else 200
-        part = random.choice([random.randbytes(length), random.randbytes(length).hex(), length])
-        rows[random.choice(["t", "t\0", "a-much-longer-name", "zz"]), (part, number)] = random.randbytes(number % 40)
-    return rows
 
 
 @pytest.mark.component

@@ -5,8 +5,6 @@ are rejected.
 import hashlib
 import hmac
 import json
-from collections.abc import Callable
-from typing import Any
 
 import cbor2
 import pytest
@@ -17,14 +15,14 @@ from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt
 from pycrdt import Doc, Map
 
 from consensus.encoding import MalformedError, Value
-from consensus.ids import Millis, NodeId, SessionId
+from consensus.ids import Millis, NodeId
 from node.store.index import DOSSIER_BYTES_MAX, Index, IndexEntry, Remark
 from tests.examples import examples
+from tests.node.store.index_edits import EDITS, ONE, TWO, Edit
 from tests.vectors.index import told
 from tests.vectors.stored import vector
 
 MASTERS = (b"a" * 32, b"b" * 32)
-ONE, TWO = SessionId(b"1" * 32), SessionId(b"2" * 32)
 NOW = Millis(1_700_000_000_000)
 
 
@@ -32,25 +30,6 @@ def device(number: int, masters: tuple[bytes, ...] = MASTERS) -> Index:
     """Return a device whose random choices are determined by its number."""
     drawn = iter(range(1 << 16))
     return Index(masters, number + 1, lambda: bytes([number]) + next(drawn).to_bytes(2, "big"))
-
-
-Edit = Callable[[Index], bytes | None]
-TEXTS = st.text(st.characters(codec="utf-8", categories=("L", "N", "P")), min_size=1, max_size=8)
-SESSIONS = st.sampled_from([ONE, TWO])
-MOMENTS = st.integers(0, 1 << 52).map(Millis)
-
-
-def edit(name: str, *arguments: Any) -> Edit:
-    return lambda index: getattr(index, name)(*arguments)
-
-
-EDITS: st.SearchStrategy[Edit] = st.one_of(
-    st.builds(edit, st.just("label"), SESSIONS, TEXTS | st.just("")),
-    st.builds(edit, st.just("start"), SESSIONS, MOMENTS, st.none() | st.binary(max_size=64)),
-    st.builds(edit, st.just("note"), SESSIONS, MOMENTS, TEXTS),
-    st.builds(edit, st.just("hold"), SESSIONS, MOMENTS, TEXTS),
-    st.builds(edit, st.just("release"), SESSIONS),
-)
 
 
 @given(st.data())

@@ -23,9 +23,9 @@ from node.store.mongodb.mongo import ClusterMismatchError
 from node.store.mongodb.mongorows import VALUE_BYTES_MAX, MongoRows
 from node.store.rows import row_key
 from tests import mongod
-from tests.node.store.test_contract import many_rows
-from tests.node.store.test_mongo import ROWS, home, stored_rows, url
-from tests.node.test_cli import Typed, passphrase, typed
+from tests.node.command_line import Typed, passphrase, typed
+from tests.node.store.mongo_homes import ROWS, home, stored_rows, url
+from tests.node.store.sample_rows import many_rows
 
 __all__ = ["home", "passphrase", "typed", "url"]
 pytestmark = pytest.mark.component

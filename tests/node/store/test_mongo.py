@@ -2,7 +2,7 @@
 
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from functools import partialmethod
 from pathlib import Path
@@ -25,37 +25,10 @@ from node.store.mongodb.mongourl import InvalidClusterUrlError, validate_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod
+from tests.node.store.mongo_homes import ROWS, home, stored_rows, url
 from tests.system.waiting import awaited
 
-ROWS = {(number,): b"%d" % number for number in range(50)}
-
-
-@pytest.fixture
-def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """An empty database on the shared cluster."""
-    made = mongod.shared().format(f"t{os.getpid()}{abs(hash(request.node.name)) % 10**9}")
-    yield made
-    with closing(MongoRows.at(made)) as rows:
-        rows.drop()
-
-
-@pytest.fixture
-def home(tmp_path: Path) -> Home:
-    """A data directory with some rows in its local store."""
-    made = Home(tmp_path / "home")
-    made.create()
-
-    async def fill() -> None:
-        async with open_store(made) as store:
-            await store.commit([Put("sessions", key, value) for key, value in ROWS.items()])
-
-    trio.run(fill)
-    return made
-
-
-async def stored_rows(home: Home) -> dict[Any, bytes]:
-    async with open_store(home) as store:
-        return {key: value async for key, value in store.scan("sessions")}
+__all__ = ["home", "url"]
 
 
 def is_marked_as_copy(home: Home) -> bool:

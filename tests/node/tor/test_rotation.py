@@ -21,7 +21,7 @@ from node.tor.onion import Onion, onion_of
 from node.tor.rotation import OVERLAP_MS, NewOnionUnreachableError, OnionKeys, RotatingOnion, RotationUnderwayError
 from node.tor.socks import DialFailedError
 from tests.node.tor.echo import echo_at, echoed
-from tests.node.tor.test_interface import Pair, loopback, system
+from tests.node.tor.implementations import Pair, loopback, system
 
 
 class Crash(Exception):

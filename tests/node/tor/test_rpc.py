@@ -16,7 +16,7 @@ from node.log import EventLog
 from node.tor.interface import Tor
 from node.tor.onion import onion_of, parse_onion, reader_key
 from node.tor.socks import DialFailedError
-from tests.node.tor.test_interface import Pair, every_tor
+from tests.node.tor.implementations import Pair, every_tor
 from tests.rpc.stage import SPEC, Served
 
 

@@ -1,8 +1,5 @@
 """The SOCKS dialler against a fake SOCKS port: the bytes and writes of the handshake, and the error codes."""
 
-import tempfile
-from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -11,26 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.net.endpoints import BadEndpointError, check_endpoint, format_endpoint, parse_endpoint
-from node.net.nursery import bare_nursery
 from node.tor.onion import onion_of
 from node.tor.socks import DialFailedError, dial_onion
+from tests.node.tor.socks_port import Serve, socks_port
 
 ONION = onion_of(bytes(32))
 GRANTED = b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"
-Serve = Callable[[trio.SocketStream], Coroutine[None, None, None]]
-
-
-@asynccontextmanager
-async def socks_port(serve: Serve) -> AsyncIterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="sk") as folder:
-        path = Path(folder, "socks")
-        listening = trio.socket.socket(trio.socket.AF_UNIX)
-        await listening.bind(str(path))
-        listening.listen(8)
-        async with bare_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listening)])
-            yield path
-            nursery.cancel_scope.cancel()
 
 
 def answering(*answers: bytes, heard: list[bytes] | None = None) -> Serve:

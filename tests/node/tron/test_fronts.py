@@ -26,7 +26,7 @@ from node.tron.responses import OutcomeState
 from node.tron.transactions import ContractCall, Deploy, Operation, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import create_client
 from node.web.settings.editing import prepare_edit
-from tests.node.tor.test_socks import socks_port
+from tests.node.tor.socks_port import socks_port
 from tests.node.tron.relay import relay
 from tests.system.homes import poll_until, typed
 

@@ -28,7 +28,7 @@ from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.responses import BadTronResponseError, Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
 from node.tron.worker_client import check_urls
-from tests.node.tor.test_socks import socks_port
+from tests.node.tor.socks_port import socks_port
 from tests.node.tron.java_tron import quorum_of
 
 BEGAN = 1_800_000_000_000

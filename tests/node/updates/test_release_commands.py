@@ -17,7 +17,7 @@ from node.exits import UnavailableError, UsageError
 from node.updates import build
 from node.value_parsers import stages
 from node.wallet import vault
-from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.updates.publishers import Publishers, wheel
 
 __all__ = ["home", "passphrase", "typed"]

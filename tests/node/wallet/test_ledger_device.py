@@ -22,9 +22,9 @@ from node.tron.transactions import BlockRef, CancelUnfreezes, ContractCall, TrxT
 from node.wallet import ledger_device as module
 from node.wallet.ledger_device import LedgerDevice, usb
 from node.wallet.signers import DeviceSigner, device_notice, sign_all, signer
-from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS
+from tests.node.payouts.batches import BATCH, NETWORK, PAYOUTS
 from tests.node.wallet.ledger_app import TETHER, TronApp, emulated, plugged
-from tests.node.wallet.test_signers import check
+from tests.node.wallet.signer_contract import check
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 RECORDED = json.loads((VECTORS / "tron.json").read_text())["ledger"]

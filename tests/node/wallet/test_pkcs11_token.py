@@ -19,7 +19,7 @@ from node.tron.transactions import message_digest
 from node.wallet import pkcs11_token
 from node.wallet.signers import DeviceSigner, signer
 from node.wallet.vault import Secrets, seal_vault
-from tests.node.wallet.test_signers import check
+from tests.node.wallet.signer_contract import check
 
 pytestmark = pytest.mark.component
 SOFTHSM = Path("/usr/lib/softhsm/libsofthsm2.so")

@@ -1,31 +1,18 @@
 """Every signer signs the SHA-256 of the raw data so that TRON can recover its account from the signature."""
 
 from dataclasses import replace
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
-from eth_keys.datatypes import Signature
 
-from consensus.ids import Address, keccak256
+from consensus.ids import Address
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
-from node.wallet.signers import TronSigner, VaultSigner, signer
+from node.wallet.signers import VaultSigner, signer
 from node.wallet.vault import Secrets, seal_vault
-
-HALF_ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141 // 2
-
-
-def check(one: TronSigner, raw: bytes) -> None:
-    """Check a signature against the `TronSigner` contract."""
-    signature = one.sign(raw)
-    assert len(signature) == 65
-    assert signature[64] in {0, 1}
-    assert int.from_bytes(signature[32:64], "big") <= HALF_ORDER
-    public = b"\x04" + Signature(signature).recover_public_key_from_msg_hash(sha256(raw).digest()).to_bytes()
-    assert keccak256(public[1:])[12:] == one.address
+from tests.node.wallet.signer_contract import check
 
 
 @pytest.mark.parametrize("raw", [b"", b"raw", bytes(range(256)) * 40])

@@ -21,9 +21,9 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.sources.encoding.encoders import ENCODERS
 from pipeline.stream import Stream
-from tests.node.sessions.test_records import store_session
+from tests.node.sessions.stored_sessions import store_session
 from tests.node.web.clients import served
-from tests.node.web.test_playback import store_records
+from tests.node.web.long_playback import store_records
 from tests.pipeline.sessions import STARTED, Made, seal, terms, told
 from tests.system.homes import typed_here
 from tests.system.scenes import LOWER, SCROLLED, STEP_MS, UPPER, SceneEncoder

@@ -18,10 +18,10 @@ from node.exits import UnavailableError
 from node.sharing.running_share import RunningShare
 from node.web.accounts import ROLES, Scope
 from tests.node.access.machine import add
-from tests.node.access.test_managing import save_grant, stored
+from tests.node.access.owner_commands import save_grant, stored
 from tests.node.web.clients import Operator, ann, csrf_of, new_code, signed_in
-from tests.node.web.test_remote import DESK, LISTED
-from tests.node.web.test_request_log import logged
+from tests.node.web.feeds import logged
+from tests.node.web.shared_desktops import DESK, LISTED
 
 __all__ = ["ann"]
 

@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import sys
 import time
 from collections.abc import Mapping
@@ -25,8 +24,9 @@ from node.web.app import make_app
 from node.web.auth import BOUNDARY, _parts, needs, requires_totp, visitor
 from node.web.daemon_client import DaemonClient
 from node.web.events import STREAMS_MAX, ChangeFeed
-from tests.node.health.test_metrics import DAEMON_STATUS
+from tests.node.health.daemon_status import DAEMON_STATUS
 from tests.node.web.clients import ROWS, STATUS, bearer, csrf_of, served, signed_in
+from tests.node.web.feeds import events
 from tests.system.waiting import PATIENCE_S
 
 
@@ -242,18 +242,6 @@ async def test_openapi_lists_each_call_with_its_arguments(tmp_path: Path) -> Non
         } <= paths.keys()
         assert "text" in json.dumps(described["components"]["schemas"]["label_arguments"])
         assert paths["/api/v1/status"]["get"]["security"] == [{"HTTPBearer": []}]
-
-
-async def events(changes: ChangeFeed, last: str, count: int) -> list[tuple[str, str, Any]]:
-    """Return the next `count` events after ID `last`, as (ID, kind, data)."""
-    received = list[tuple[str, str, Any]]()
-    told = changes.stream(last, lambda: True)
-    with trio.fail_after(PATIENCE_S):
-        while len(received) < count:
-            if (event := re.fullmatch(r"id: (.+)\nevent: (.+)\ndata: (.+)\n\n", await anext(told))) is not None:
-                received.append((event[1], event[2], json.loads(event[3])))
-    await told.aclose()  # type: ignore[attr-defined]
-    return received
 
 
 async def test_events_resume_after_a_lost_connection(tmp_path: Path) -> None:

@@ -1,7 +1,6 @@
 """The backups page: its destinations, what it claims about them, and its actions."""
 
 import re
-from collections.abc import AsyncIterator
 from functools import partial
 from html import unescape
 from pathlib import Path
@@ -19,33 +18,13 @@ from node.backup.last_run import BackupAccount, save_backup_status
 from node.control.client import NoDaemonError
 from node.jobs.start_at_login import login_start
 from node.sessions.keys.key_api import PassphraseApi
-from node.web.auth import RequestRateLimiter
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.backup.machines import Machine, disk, flip_a_bit, machine
-from tests.node.web.clients import PHRASE, Operator, new_code, served, signed_in
+from tests.node.web.backups_page import ann, page_of, recorded
+from tests.node.web.clients import Operator, signed_in
 
-__all__ = ["disk", "machine"]
+__all__ = ["ann", "disk", "machine", "recorded"]
 pytestmark = pytest.mark.component
-
-
-@pytest.fixture
-def recorded(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    monkeypatch.setattr("node.home.disks.is_same_disk", lambda *_: False)
-    machine.record()
-    return machine
-
-
-@pytest.fixture
-async def ann(recorded: Machine) -> AsyncIterator[Operator]:
-    async with served(recorded.path) as (client, accounts, node):
-        client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
-        operator = Operator(recorded.home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode()))
-        await operator.sign_in(new_code(recorded.home, operator.secret))
-        yield operator
-
-
-async def page_of(ann: Operator) -> str:
-    return (await ann.client.get("/backups")).raise_for_status().text
 
 
 async def cards(ann: Operator) -> list[str]:

@@ -10,7 +10,7 @@ import trio.testing
 from node.exits import UnavailableError
 from node.web.events import PAGE, ChangeFeed
 from tests.node.web.clients import STATUS
-from tests.node.web.test_app import events
+from tests.node.web.feeds import events
 
 COUNT = 10 * PAGE + 7
 

@@ -3,9 +3,6 @@
 import json
 import re
 import zipfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from functools import partial
 from html import unescape
 from io import BytesIO
 from pathlib import Path
@@ -20,26 +17,16 @@ from node.proofs.excerpt_reading import check_excerpt, coverage_of
 from node.sessions.export import proof_page
 from node.wallet.passphrases import unlock
 from node.wallet.vault import seal_vault
-from node.web.accounts import ROLES, Accounts, Scope
+from node.web.accounts import ROLES, Scope
 from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
 from pipeline.stream import Stream
-from tests.node.proofs.long_recordings import markers, record_desktop
-from tests.node.web.clients import PHRASE, served, signed_in
-from tests.system.homes import typed_here
+from tests.node.proofs.long_recordings import markers
+from tests.node.web.clients import PHRASE, signed_in
+from tests.node.web.served_recording import recorded
 
 pytestmark = pytest.mark.component
 SPANS = {"include": "0:20-2:30", "withhold": "1:05-1:10"}
 GERMAN = {"accept-language": "de"}
-
-
-@asynccontextmanager
-async def recorded(folder: Path, **options: Any) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, str]]:
-    """Serve a recording of three minutes, and yield a client, the accounts and the session's path."""
-    typed_here(folder, "init", "--insecure-plaintext-keys")
-    made = await trio.to_thread.run_sync(partial(record_desktop, home=Home(folder), **options))
-    async with served(folder) as (client, accounts, node):
-        node.secret = made.terms.secret
-        yield client, accounts, f"/sessions/{made.opening.session.hex()}"
 
 
 def download_form(preview: httpx.Response) -> dict[str, str]:

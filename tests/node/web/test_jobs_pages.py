@@ -18,7 +18,7 @@ from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import ROLES, Scope
 from node.web.pages import jobs
 from tests.node.web.clients import csrf_of, served, signed_in
-from tests.node.web.test_remote import DESK, LISTED
+from tests.node.web.shared_desktops import DESK, LISTED
 
 FORMS = ("/remote/record", "/remote/share", "/remote/connect")
 BUTTONS = ("/remote/recording", "/remote/job", f"/sessions/{'ab' * 32}/export")

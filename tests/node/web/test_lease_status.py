@@ -14,8 +14,8 @@ from node.sessions.open_home import open_store
 from node.sessions.storage import own_lease
 from node.store import Put
 from tests.node.backup.machines import Machine, disk, machine
+from tests.node.web.backups_page import ann, page_of, recorded
 from tests.node.web.clients import Operator
-from tests.node.web.test_backups_page import ann, page_of, recorded
 
 __all__ = ["ann", "disk", "machine", "recorded"]
 pytestmark = pytest.mark.component

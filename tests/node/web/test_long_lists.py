@@ -6,8 +6,8 @@ import pytest
 
 from node.home.data_directory import Home
 from node.web.pages.policies import policies
-from tests.node.web.test_playback import part, recorded, store_records
-from tests.node.web.test_templates import render
+from tests.node.web.long_playback import part, recorded, store_records
+from tests.node.web.rendering import render
 from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.component

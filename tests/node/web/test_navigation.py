@@ -5,7 +5,7 @@ import re
 import pytest
 
 from node.web.accounts import ROLES, Visitor
-from tests.node.web.test_templates import render
+from tests.node.web.rendering import render
 
 ALWAYS = {"/", "/sessions", "/remote", "/policies", "/backups", "/keys", "/settings/account", "/history", "/updates"}
 OPERATOR = {"/access", "/log", "/settings"} | {

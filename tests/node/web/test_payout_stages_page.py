@@ -15,8 +15,7 @@ from node.payouts.stages.stage_calls import REVIEW_STAGE, STAGE_PROGRESS
 from node.tron.addresses import format_address
 from node.web.accounts import Accounts
 from node.web.app import make_app
-from tests.node.network_spec.test_network_file import AUTHOR, PAYOUTS
-from tests.node.network_spec.test_stages import stage, staged
+from tests.node.network_spec.networks import AUTHOR, PAYOUTS, stage, staged
 from tests.node.web.clients import signed_in
 
 pytestmark = pytest.mark.component

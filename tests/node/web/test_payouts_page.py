@@ -10,14 +10,10 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.ids import Address, Millis, NodeId
-from consensus.params import LeaderRule
-from consensus.signing import KeyPair
+from consensus.ids import Address, Millis
 from node.control.server import ControlServer, Request
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, PayingTerms, seal_terms, write_file
-from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch_api import BatchApi
 from node.payouts.batches.inbox import BatchInbox
 from node.payouts.batches.signing_api import SigningApi
@@ -29,26 +25,15 @@ from node.tron.transactions import TrxTransfer
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
+from tests.node.payouts.payout_homes import home_with_payouts
 from tests.node.web.clients import new_code
-from tests.node.web.test_process import make_web_process
+from tests.node.web.processes import make_web_process
 from tests.reservations import free_port
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.component
 PAID, ELSEWHERE = (address_of(SIGNERS[0]), *PEOPLE[:2]), PEOPLE[3]
 LISTS = FixedPayroll(people=PAID)
-
-
-def home_with_payouts(folder: Path, payouts: Payouts) -> Home:
-    """Create a data directory in a network with these payout settings."""
-    home, author = Home(folder), KeyPair.from_seed(b"\x31" * 32)
-    me = NodeId(author.public)
-    genesis = Genesis(
-        "club", Mode.DEVNET, me, Millis(0), TIMINGS[Mode.DEVNET], LeaderRule.SORTITION, (me,), 0, Carrier.LOOPBACK
-    )
-    home.create()
-    home.network.write_text(write_file(seal_terms(PayingTerms(genesis, 1, Millis(0), (), payouts), author), []))
-    return home
 
 
 @asynccontextmanager

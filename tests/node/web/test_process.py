@@ -10,24 +10,16 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
-from node.home.data_directory import Home
 from node.home.settings import Config
-from node.log import EventLog
-from node.runtime.supervisor import TaskSupervisor
-from node.tor.interface import Tor
 from node.tor.onion import parse_onion, reader_key
 from node.tor.socks import DialFailedError
-from node.web.process import ONION_PORT, WebProcess
-from tests.node.tor.test_interface import loopback
+from node.web.process import ONION_PORT
+from tests.node.tor.implementations import loopback
+from tests.node.web.processes import make_web_process
 from tests.reservations import free_port
 
 pytestmark = pytest.mark.component
 ASKED_S = 60
-
-
-def make_web_process(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
-    log = EventLog(level="error")
-    return WebProcess(Home(path), config, tor, log, TaskSupervisor(log, path))
 
 
 async def test_address_is_stable_across_process_restarts(tmp_path: Path) -> None:

@@ -12,30 +12,11 @@ from node.home.data_directory import Home
 from node.web.accounts import Scope
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
-from pipeline.proofs.rights import RIGHT_NAMES
 from tests.node.web.clients import bearer, served, signed_in
-from tests.node.web.test_app import events
-from tests.node.web.test_request_log import logged
+from tests.node.web.feeds import events, logged
+from tests.node.web.shared_desktops import DESK, GUEST, LISTED
 from tests.system.waiting import PATIENCE_S
 
-GUEST = {"node": "ab" * 32, "since": 1_798_031_258_000, "watches": False, "ms": 321, "signed": 7}
-LISTED = {"node": "ab" * 32, "name": "Bob", "state": "admitted", "watches": False, "rights": [], "once": []}
-DESK: dict[str, Any] = {
-    "session": "cd" * 32,
-    "answers": True,
-    "since": 1_798_031_258_000,
-    "display": ":1<b>",
-    "guests": [GUEST],
-    "asks": [{"node": "ab" * 32, "right": "keyboard", "at": 1}],
-    "allowed": ["mouse", "upload", "sound"],
-    "once": ["mouse"],
-    "possible": [one for one in RIGHT_NAMES if one != "copy"],
-    "invitations": [],
-    "missing": "the screen <i>is off",
-    "sound": False,
-    "files": "/srv/files/<u>",
-    "policy": ["They never get: copy."],
-}
 SILENT = {"session": "ef" * 32, "since": 0, "answers": False}
 
 

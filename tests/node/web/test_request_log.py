@@ -17,7 +17,6 @@ from fastapi.routing import APIRoute, iter_route_contexts
 from consensus.signing import KeyPair
 from node.admin_log.entries import REFUSED, AdminEvent
 from node.admin_log.files import LogFiles
-from node.admin_log.search import LogQuery, search_log
 from node.admin_log.writer import AdminLog
 from node.home.data_directory import Home
 from node.wallet.sign_in_factors import STEP_S, code_at
@@ -28,7 +27,8 @@ from node.web.pages.log_actions import ACTIONS
 from node.web.request_log import BURST, ESSENTIAL, INTERVAL_S, KINDS_LISTED, UNDECLARED, RefusalLog, declared_log
 from node.web.setup.routes import router as setup_router
 from tests.node.web.clients import Node, bearer, served, signed_in
-from tests.node.web.test_playback import part, recorded, store_records
+from tests.node.web.feeds import logged
+from tests.node.web.long_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
 SESSION = "ab" * 32
@@ -36,11 +36,6 @@ OWN_LOGIN = {"/login", "/link/{secret}", "/logout"} | {
     f"/settings/account/{part}" for part in ("passphrase", "authenticator", "recovery")
 }
 """The routes that change nothing but the client's own login or credentials."""
-
-
-def logged(path: Path) -> list[tuple[str, str, str, dict[str, str]]]:
-    entries = search_log(Home(path).admin_log, LogQuery(), None)["entries"][::-1]
-    return [(entry["actor"], entry["action"], entry["outcome"], entry["details"]) for entry in entries]
 
 
 def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:

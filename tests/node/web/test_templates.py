@@ -12,40 +12,21 @@ import pytest
 from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
 from node.home.data_directory import Home
-from node.home.peer_names import PeerNames
 from node.sessions.keys.key_restore_test import Drill
 from node.wallet.new_home import create_home
-from node.web.accounts import ROLES, Visitor
-from node.web.forms.state import FormState
+from node.web.accounts import ROLES
 from node.web.pages.diagnosis import Diagnoses
-from node.web.pages.i18n import Localizer
 from node.web.pages.overview import overview
-from node.web.rendering import HERE, TEMPLATES
+from node.web.rendering import HERE
 from node.web.session_pages.descriptions import DescribedGuest, Description, SessionTitle
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
 from pipeline.stream import Stream
+from tests.node.web.rendering import render
 from tests.pipeline.sessions import small
 
 AT = Millis(1_798_031_258_000)
 SESSION = {"session": "ab" * 32, "state": "deleted", "chunks": 1, "copies": 2, "copies_wanted": 3, "recorder": None}
 SESSION |= {"former_networks": None}
-
-
-def render(template: str, role: str = "operator", **values: Any) -> str:
-    w = Localizer("en-GB")
-    known = {
-        "w": w,
-        "_": w.gettext,
-        "ngettext": w.ngettext,
-        "visitor": Visitor("ann", ROLES[role]),
-        "csrf": "c",
-        "path": "/",
-        "query": "",
-        "form_state": FormState(),
-        "has_network": True,
-        "peer_names": PeerNames(Path("/nonexistent")),
-    }
-    return TEMPLATES.get_template(template).render(known | values)
 
 
 def proposal(state: str, change: dict[str, Any]) -> dict[str, Any]:

@@ -13,78 +13,10 @@ from node.web.playback.trail import PAGE_EVENTS, AuditTrail, TrailFilter
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sources.activity.audit_buffer import line
 from tests.limits import ROOT
+from tests.node.web.trail_sentences import ANN, FILE, SENTENCES
 
-ANN = "a1" * 32
 HOURS = VideoPeriod(0, 8 * 3600)
 ENGLISH = Localizer("en")
-FILE = {"node": ANN, "name": "setup.exe", "size": 1_200_000, "digest": "f0" * 32}
-LOST = FILE | {"right": "download", "reason": "lost"}
-SENTENCES = [
-    ("key", {"n": {"char": 2, "enter": 1}, "m": {}}, "3 key presses"),
-    ("button", {"n": {"1": 1, "5": 4}}, "1 click, 4 scroll steps"),
-    ("focus", {"class": "Firefox", "title": "Bank"}, "Firefox became the active window: Bank"),
-    ("focus", {"class": None, "pid": None}, "No known window is active"),
-    ("clipboard", {"class": None, "selection": "CLIPBOARD"}, "An unknown application changed the clipboard"),
-    ("clipboard", {"class": "XTerm", "selection": "PRIMARY"}, "XTerm selected text"),
-    ("program", {"name": "curl", "pid": 7}, "The program curl was started"),
-    ("file", {"name": "vi", "path": "/etc/hosts", "write": True}, "vi opened /etc/hosts for writing"),
-    ("dropped", {"n": 1200}, "1,200 events were not recorded because there were too many"),
-    ("start", {"display": ":0"}, "Recording started"),
-    ("end", {}, "Recording ended"),
-    ("pause", {"reason": "lunch"}, "Recording was paused: lunch"),
-    ("pause", {"reason": "paused by its owner"}, "The owner paused the recording"),
-    ("resume", {}, "Recording resumed"),
-    ("gap", {"stream": "sound", "until": 185_000, "reason": "off"}, "No sound for 3 minutes: off"),
-    ("gap", {"source": "files", "reason": "no fanotify"}, "Opened files are not fully recorded: no fanotify"),
-    ("clock", {"was": 0, "shows": 10**12}, "The clock was changed from "),
-    ("rate", {"fps": 5, "reason": "hot"}, "The frame rate was limited to 5 per second: hot"),
-    ("breach", {"reason": "a shell"}, "The policy was violated, which ended the session: a shell"),
-    ("guest", {"node": "b2" * 32, "watches": True}, "Guest 2 joined to watch only"),
-    ("left", {"node": ANN}, "Ann left"),
-    ("arrive", {"node": ANN}, "Ann used a link or an invitation"),
-    ("reused", {"node": ANN}, "Ann tried a link that was already used"),
-    ("wait", {"node": ANN}, "Ann agreed to the recording and waited"),
-    ("unanswered", {"node": ANN, "question": "consent"}, "Ann did not answer the recording notice in time"),
-    ("unanswered", {"node": ANN, "question": "admission"}, "The owner did not decide in time whether to admit Ann"),
-    ("admit", {"node": ANN}, "The owner admitted Ann"),
-    ("admit", {"node": ANN, "level": "watch"}, "The owner admitted Ann to watch"),
-    ("admit", {"node": ANN, "level": "control"}, "The owner admitted Ann and chose control"),
-    ("admit", {"node": ANN, "level": "full"}, "The owner admitted Ann and chose control with clipboard and files"),
-    ("ended", {"node": ANN, "reason": "refused"}, "Ann was shut out with the message “refused”"),
-    ("input_lost", {"node": ANN, "reason": "late", "keys": 2, "clicks": 0}, "Input from Ann was discarded: late"),
-    ("application", {"name": "ssh"}, "The program ssh was started"),
-    ("application_end", {"name": "ssh", "status": None}, "The program ssh ended"),
-    ("application_end", {"name": "ssh", "status": 7}, "The program ssh failed with exit status 7"),
-    ("point", {"node": ANN}, "Ann pointed at the screen"),
-    ("allow", {"node": ANN, "right": "mouse"}, "Ann was allowed to use the mouse"),
-    ("allow", {"node": ANN, "right": "upload", "once": True}, "Ann was allowed to upload files once"),
-    ("deny", {"node": ANN, "right": "mouse"}, "Ann may no longer use the mouse"),
-    ("deny", {"node": ANN, "right": "upload", "spent": True}, "Ann used up the permission to upload files once"),
-    ("deny", {"right": "upload", "spent": True}, "The permission for guests to upload files once was used up"),
-    ("copy", {"characters": 9, "nodes": [ANN]}, "9 characters were copied to Ann"),
-    ("ask", {"node": ANN, "right": "mouse"}, "Ann asked to use the mouse"),
-    ("allow", {"right": "upload", "once": True}, "Guests were allowed to upload files once"),
-    ("deny", {"right": "keyboard"}, "Guests may no longer use the keyboard"),
-    ("name", {"node": ANN, "name": "Root"}, "Guest 1 gave the name “Root” (not verified)"),
-    ("seen", {"node": ANN, "frames": 2}, "Ann signed a receipt for seeing 2 frames"),
-    ("received", {"node": ANN, "frames": 1}, "Ann signed a receipt for receiving 1 frame"),
-    ("chat", {"node": "owner", "text": "a\nb {c}"}, "The owner wrote: “a b {c}”"),
-    ("agreement", {"node": ANN, "until": 10**12}, "Ann was given standing access until "),
-    ("again", {"node": ANN}, "Ann returned with standing access"),
-    ("paste", {"node": ANN, "files": 2}, "Ann pasted 2 files"),
-    ("paste", FILE, "Ann pasted the image setup.exe (1.2\u00a0MB)"),
-    ("copy", {"characters": 9}, "9 characters were copied to the guests"),
-    ("upload", FILE, "Ann uploaded setup.exe (1.2\u00a0MB)"),
-    ("upload", FILE | {"name": "a\u202egpj.exe"}, "Ann uploaded a\ufffdgpj.exe"),
-    ("download", FILE | {"files": 3}, "Ann downloaded setup.exe (3 files, 1.2\u00a0MB)"),
-    ("refused", FILE | {"right": "upload", "passed": 0, "reason": "big"}, "Ann could not upload setup.exe: big"),
-    ("refused", LOST | {"passed": 345_600}, "Ann could not download setup.exe (345.6\u00a0kB had passed): lost"),
-    ("refused", LOST | {"passed": 1_200_000}, "Ann was sent 1.2\u00a0MB of setup.exe (1.2\u00a0MB) without confirming"),
-    ("refused", LOST | {"passed": 345_600, "at": 854_400}, "Ann was sent 345.6\u00a0kB of setup.exe"),
-    ("download", FILE | {"at": 345_600}, "Ann downloaded setup.exe (1.2\u00a0MB), resuming at 345.6\u00a0kB"),
-    ("teleport", {"to": "Mars", "n": {"a": 1}}, 'Event “teleport”: n {"a": 1}, to Mars'),
-    ("upload", {"size": "large"}, "Event “upload”: size large"),
-]
 
 
 def sentences(trail: AuditTrail, wanted: TrailFilter, language: Localizer = ENGLISH) -> list[str]:

@@ -10,7 +10,7 @@ from node.home.data_directory import Home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Scope
 from tests.node.web.clients import bearer, served, signed_in
-from tests.node.web.test_playback import part, recorded, store_records
+from tests.node.web.long_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.component

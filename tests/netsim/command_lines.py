@@ -1,0 +1,38 @@
+"""Arguments and a scenario file for short runs of the simulator's command line."""
+
+from pathlib import Path
+
+ROOT = Path(__file__).parent.parent.parent
+QUICK = [
+    "--nodes",
+    "8",
+    "--minutes",
+    "14",
+    "--option",
+    "join_s=10",
+    "--option",
+    "messages=10",
+    "--option",
+    "look_ups=60",
+]
+CUT_OFF = """
+nodes = 8
+minutes = 14
+[options]
+join_s = 10
+messages = 10
+look_ups = 0
+[[faults.freeze]]
+node = 2
+at = 100_000
+for_ms = 5_000
+[[faults.cut]]
+name = "forever"
+at = 120_000
+sources = [0, 1, 2, 3]
+targets = [4, 5, 6, 7]
+[[faults.crash]]
+node = 6
+at = 60_000
+down_ms = 20_000
+"""

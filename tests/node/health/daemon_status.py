@@ -1,0 +1,27 @@
+"""A sample of the daemon's status."""
+
+DAEMON_STATUS = {
+    "node": "ab" * 32,
+    "network": 'so "called" \\ net\nwork',
+    "hour": 7,
+    "tor": {"state": "up"},
+    "peers": ["cd" * 32, "ef" * 32],
+    "mesh": 2,
+    "contacts": 3,
+    "directory": 4,
+    "holders": 3,
+    "bytes_in": 1000,
+    "bytes_out": 2000,
+    "replicas_held": 5,
+    "replica_bytes": 6000,
+    "replica_bytes_most": 7000,
+    "sessions": 2,
+    "sessions_replicated": 1,
+    "sessions_missing": 0,
+    "copies_wanted": 3,
+    "chunks_owed": 9,
+    "replicas_owed": 20,
+    "disk_free": 10**10,
+    "home_disk_free": 10**9,
+    "steps": 10,
+}

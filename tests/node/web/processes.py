@@ -1,0 +1,15 @@
+"""Builds the real web UI process."""
+
+from pathlib import Path
+
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.log import EventLog
+from node.runtime.supervisor import TaskSupervisor
+from node.tor.interface import Tor
+from node.web.process import WebProcess
+
+
+def make_web_process(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
+    log = EventLog(level="error")
+    return WebProcess(Home(path), config, tor, log, TaskSupervisor(log, path))
