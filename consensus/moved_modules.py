@@ -40,6 +40,7 @@ node -> node.runtime: entrypoint portability program=entrypoint questions=worker
 node -> node.sessions: naming=id_prefix
 node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner
 node -> node.wallet: keys=passphrases
+node.access.desktops -> node.sharing.workspace: processes
 node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
 node.appliance -> node.alerts: findings
 node.appliance -> node.appliance: seed=cloud_init

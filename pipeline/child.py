@@ -50,11 +50,12 @@ async def child(
     stderr: int = subprocess.DEVNULL,
     pass_fds: Sequence[int] = (),
     ending: signal.Signals = signal.SIGKILL,
+    grace_s: float = GRACE_S,
 ) -> AsyncIterator[Child]:
     """Run a command until the context exits.
 
     The child gets its own session, so Ctrl-C in a terminal reaches only the parent. It receives `ending` when the
-    context exits or the parent dies. On exit it is also sent SIGKILL after GRACE_S, and is reaped.
+    context exits or the parent dies. On exit it is also sent SIGKILL after `grace_s`, and is reaped.
 
     Raises FileNotFoundError if `setpriv` is missing. A missing program results in exit status 127.
     """
@@ -72,7 +73,7 @@ async def child(
     finally:
         with trio.CancelScope(shield=True):
             running.signal(ending)
-            with trio.move_on_after(GRACE_S):
+            with trio.move_on_after(grace_s):
                 await running.wait()
             running.signal(signal.SIGKILL)
             await running.wait()

@@ -16,7 +16,6 @@ RULES = {
         r"sys\.executable\b|\bmultiprocessing\b|ProcessPool|[\[(]\s*\"python3?\",",
         {
             "pipeline/programs.py",
-            "node/sharing/host/virtual_desktop.py",  # one line with -I, which becomes the desktop's session
             *("node/appliance/oci.py", "node/appliance/venv.py"),  # compileall with -I
             *("netsim/__main__.py", "node/appliance/installed_versions.py", "node/testbed/demo.py"),  # only its path
         },

@@ -27,7 +27,6 @@ with permanent_imports():
     from node.access.desktops.accounts import login_refusal, run_in_login
     from node.access.desktops.failed_start import keep_session
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
-    from node.access.desktops.processes import owning_descendants
     from node.access.devices import DeviceDesktop
     from node.access.login_desktop import SESSION_VARIABLES
     from node.access.machine.trial import trial_session
@@ -43,9 +42,9 @@ with permanent_imports():
     from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
     from node.sharing.host.resizing import resizable_display
+    from node.sharing.workspace.processes import owning_descendants, run_supervised
     from node.sharing.workspace.restarts import RunSession, run_once
     from node.sharing.workspace.root_window import paint
-    from pipeline.child import child
     from pipeline.clock import wall_ms
     from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
@@ -128,11 +127,10 @@ async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: s
     if account := await _login_account(desktop):
         return partial(_run_as, account, display, session)
     if not desktop.is_sandboxed:
-        own = ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *virtual_desktop.ADOPT_ORPHANS]
-        return partial(_run, [*own, *session])
+        return partial(run_supervised, ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *session])
     device = None if "trial" in order else order["device"]
     sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order["hidden"])
-    run = partial(_run, [*sandbox, *session])
+    run = partial(run_supervised, [*sandbox, *session])
     if device is None:
         return run
     limited = partial(_run_within_limit, home, device, desktop.storage_bytes, run)
@@ -174,11 +172,6 @@ async def _login_account(desktop: DeviceDesktop) -> str:
         if not await login_refusal(owner):
             return owner
     return ""
-
-
-async def _run(command: list[str], output: int) -> int:
-    async with child(command, stdout=output, stderr=output) as session:
-        return await session.wait()
 
 
 async def _run_as(account: str, display: str, session: list[str], output: int) -> int:

@@ -13,7 +13,6 @@ import trio
 
 from node.access.children import Fields, ParentChannel
 from node.access.desktops.control import desktop_socket, is_withdrawn
-from node.access.desktops.processes import DESKTOP_MARK, reap_orphans
 from node.access.devices import AccessDevice, DeviceState, device_state, load_record
 from node.appliance.service import BOOTED
 from node.control.client import short_socket_path
@@ -21,6 +20,7 @@ from node.exits import CommandError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home, set_variables, unit_runtime_directory
 from node.net.nursery import bare_nursery
+from node.sharing.workspace.processes import DESKTOP_MARK, reap_orphans
 from pipeline.clock import wall_ms
 
 CHECK_S: Final = 2.0

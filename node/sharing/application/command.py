@@ -52,7 +52,7 @@ env --default-signal sh -c "$2" &
 wait $!
 """
 """Windows created while openbox is starting are never shown. The script ends its process group when the application,
-the display or its own parent ends, because without a sandbox nothing else would.
+the display or its own parent ends.
 """
 
 

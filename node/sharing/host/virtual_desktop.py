@@ -10,7 +10,6 @@ not work. Even without a sandbox, the control sockets of all data directories re
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -32,10 +31,11 @@ from node.sharing.sandbox.bubblewrap import (
     wrap_with_owners_files,
 )
 from node.sharing.sandbox.guest_folders import GuestFolders
+from node.sharing.workspace.processes import run_supervised, supervised
 from node.sharing.workspace.restarts import RunSession, keep_running
 from node.sharing.workspace.root_window import paint
 from node.sharing.workspace.session_script import SESSION_SCRIPT, settings_arguments
-from pipeline.child import Child, child
+from pipeline.child import Child
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.desktop import speaker_socket
 from pipeline.sources.x11.display import NoDisplayError, authority, open_display
@@ -55,12 +55,6 @@ NO_SANDBOX: Final = (
 )
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
-_SUBREAPER: Final = (
-    "import ctypes, os, signal, sys; ctypes.CDLL(None).prctl(36, 1, 0, 0, 0); "
-    "signal.signal(signal.SIGPIPE, signal.SIG_DFL); os.execvp(sys.argv[1], sys.argv[1:])"
-)
-ADOPT_ORPHANS: Final = (sys.executable, "-I", "-c", _SUBREAPER)
-"""Runs a command with PR_SET_CHILD_SUBREAPER, so that it stays the ancestor of every program that it starts."""
 
 
 def session_command(*, is_marked: bool, own: str = "") -> list[str]:
@@ -133,14 +127,12 @@ async def prepare_session(
     clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
     begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
     await trio.to_thread.run_sync(paint, display)
-    session = [*(wall or ADOPT_ORPHANS), *session]
+    session = [*wall, *session]
 
     async def run(output: int) -> int:
         if trace is None:
-            running = child([*begin, *session], stdout=output, stderr=output)
-        else:
-            running = traced([*begin, *trace.command(), *session], trace, output)
-        async with running as process:
+            return await run_supervised([*begin, *session], output)
+        async with traced([*begin, *trace.command(), *session], trace, output) as process:
             return await process.wait()
 
     return run, trace
@@ -153,7 +145,7 @@ async def traced(command: Sequence[str], trace: DesktopTrace, stdout: int = subp
     async with AsyncExitStack() as stack:
         pipe = await stack.enter_async_context(trio.lowlevel.FdStream(reading))
         try:
-            process = await stack.enter_async_context(child(command, stdout=stdout, stderr=writing))
+            process = await stack.enter_async_context(supervised(command, stdout=stdout, stderr=writing))
         finally:
             os.close(writing)
         async with bare_nursery() as nursery:
@@ -199,10 +191,7 @@ async def _choose_sandbox(
         return []
     wall = await trio.to_thread.run_sync(_sandbox_command, display, home, folders)
     if problem := await sandbox_problem(wall):
-        warn(
-            "This desktop has no sandbox. Its programs may outlive it, and "
-            f"can access your files and this node's: {problem}"
-        )
+        warn(f"This desktop has no sandbox. Its programs can access your files and this node's: {problem}")
         return []
     if folders and (warning := display_warning()):
         warn(warning)

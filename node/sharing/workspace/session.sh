@@ -9,6 +9,7 @@ shift 2
 write_settings() {
     LUCID_WORKSPACE=$(mktemp -d -p "${XDG_RUNTIME_DIR:-/tmp}" || mktemp -d) || return
     trap 'rm -rf "$LUCID_WORKSPACE"' EXIT
+    trap 'exit 143' TERM # dash skips the EXIT trap when a signal kills it
     while [ $# -gt 0 ]; do
         printf %s "$2" | sed "s|@SETTINGS@|$LUCID_WORKSPACE|" >"$LUCID_WORKSPACE/$1" || return
         shift 2
@@ -24,7 +25,7 @@ fi
 # shellcheck disable=SC2016
 panel='[ -s "$LUCID_WORKSPACE/tint2rc" ] && tint2 -c "$LUCID_WORKSPACE/tint2rc" >/dev/null 2>&1 &'
 
-# Restarting here keeps the other programs open. Without a sandbox, only the parent's end stops the loop.
+# Restarting here keeps the other programs open. If the supervisor is killed, only the parent's end stops the loop.
 while kill -0 "$PPID" 2>/dev/null; do
     IFS=. read -r started _ </proc/uptime
     # Windows created while a window manager is starting are never shown.

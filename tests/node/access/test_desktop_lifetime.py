@@ -2,7 +2,7 @@
 
 import os
 import signal
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from node.net.nursery import bare_nursery
 from tests.node.access.machine import add, new_home
 from tests.system.waiting import awaited
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.real_start]
 
 
 class Desk:
@@ -47,6 +47,11 @@ class Desk:
 
     def has_job(self):
         return Path(f"/proc/{int(self._job.read_text())}/exe").exists()
+
+    def supervisor(self):
+        parent = int(Path(f"/proc/{int(self._job.read_text())}/stat").read_text().split()[3])
+        with suppress(OSError):
+            return b"workspace.processes" in Path(f"/proc/{parent}/cmdline").read_bytes() and parent
 
 
 @pytest.fixture
@@ -94,8 +99,16 @@ async def test_restart_needs_no_listener(desk):
     assert not desk.has_job()
 
 
-async def test_next_listener_ends_the_programs_of_a_killed_desktop(desk):
+async def test_programs_end_with_a_killed_desktop(desk):
     await desk.visit()
+    with connect_desktop(desk.home, desk.device.id) as sock:
+        os.kill(peer_pid(sock), signal.SIGKILL)
+    await awaited("end of the job", lambda: not desk.has_job())
+
+
+async def test_next_listener_ends_the_programs_of_a_killed_desktop_and_supervisor(desk):
+    await desk.visit()
+    os.kill(await awaited("the job's adoption", desk.supervisor), signal.SIGKILL)
     with connect_desktop(desk.home, desk.device.id) as sock:
         os.kill(peer_pid(sock), signal.SIGKILL)
     async with desk.listener() as desktops:

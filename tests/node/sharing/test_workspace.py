@@ -16,7 +16,7 @@ from node.access.desktops.failed_start import keep_session
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.host.virtual_desktop import fresh_desktop, session_command
 from node.sharing.workspace import restarts
-from pipeline.child import child
+from node.sharing.workspace.processes import supervised
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import RedactionRules, Redactor
@@ -150,7 +150,7 @@ async def test_failed_start_is_shown_and_only_the_owner_gets_a_terminal(
     async def run(name, output):
         started.append(name)
         command = session_command(is_marked=False, own=f"echo logon failed >&2; exit {status}")
-        async with child(command, stdout=output) as session:
+        async with supervised(command, stdout=output, stderr=subprocess.DEVNULL) as session:
             return await session.wait()
 
     async def default():
