@@ -203,7 +203,7 @@ TASKS: Final[dict[str, Task]] = {
     "devnet": module_task("node devnet", "run"),
     "payday": payday,
     "drill": module_task("node.testbed.drill", "run", "apt=systemd", "apt=iproute2"),
-    "netsim": module_task("netsim", "dev"),
+    "netsim": module_task("netsim", "python"),
     "image": image,
     "lint": lint,
     "docs": module_task("tests.reference", "dev", in_root=True),

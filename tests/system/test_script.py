@@ -188,11 +188,17 @@ def test_test_command_extends_environment_and_run_keeps_it(machine: Machine) -> 
 def test_failing_to_add_development_packages_keeps_the_installation(machine: Machine) -> None:
     machine.lucid("run")
     for _ in range(2):
-        assert machine.lucid("netsim", "list", PIP_BREAKS="yes").returncode == 3
+        assert machine.lucid("docs", PIP_BREAKS="yes").returncode == 3
         assert machine.called() == []
         assert machine.lucid("run", PIP_BREAKS="yes").returncode == 0
-    assert machine.lucid("netsim", "list").returncode == 0
+    assert machine.lucid("docs").returncode == 0
     assert machine.called()[0] == "pip requirements-dev.lock"
+
+
+def test_simulator_installs_only_the_python_packages_of_a_node(machine: Machine) -> None:
+    done = machine.lucid("netsim", "list", MISSING="tor xvfb git gcc libc6-dev libgmp-dev python3-dev")
+    assert done.returncode == 0, done.stderr
+    assert machine.called() == ["venv", "pip requirements.lock", "pip the project", "/||-P -m netsim list"]
 
 
 NODE = """#!/bin/sh
