@@ -21,6 +21,8 @@ from tests.features import COSTLY_FILES, HEAVY_FILES, is_feature_test
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import LONG, MARKERS, QUICK, TIERS, is_traced
 
+pytest_plugins = ["tests.processes"]
+
 GC_THRESHOLDS = (50_000, 10, 10)
 """With the default of 700 allocations, simulated networks and chains spend a twelfth of their time collecting."""
 

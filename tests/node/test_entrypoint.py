@@ -15,6 +15,8 @@ from tests.node.command_line import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 
+pytestmark = pytest.mark.real_start
+
 COMMAND = [sys.executable, "-P", "-m", "node"]
 
 

@@ -13,7 +13,7 @@ from node.wallet.child_keys import offer_keys, receive_keys
 from node.wallet.vault import Secrets, seal_vault
 from pipeline.programs import python_command
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.real_start]
 
 # The probe raises only the audit event, so nothing is looked up even without the guard.
 PROBE = """

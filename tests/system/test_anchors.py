@@ -64,6 +64,7 @@ async def test_excerpt_has_the_anchors_of_its_session() -> None:
         assert (await typed(auditor, *verify))["anchored"] == "unchecked"
 
 
+@pytest.mark.real_start
 async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None:
     """Epochs last 3 s. Node 0 is the fallback proposer, and node 1 records."""
     with tempfile.TemporaryDirectory(prefix="an") as name:

@@ -17,7 +17,7 @@ from tests.system.terminals import Terminal
 from tests.system.waiting import within
 
 __all__ = ["folder"]
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.real_start]
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from tests.node.libp2p.yamux_frames import PING as YAMUX_PING
 from tests.node.net.swarms import keys_of
 from tests.system.homes import connected
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.real_start]
 
 _RNG: Final = Random(5)
 GROWTH_KB_MAX: Final = 64 * 1024

@@ -62,6 +62,7 @@ async def _wait_for_exit(recorder: "subprocess.Popen[str]") -> tuple[int, dict[s
     return recorder.returncode, json.loads(out.splitlines()[-1]), err
 
 
+@pytest.mark.real_start
 async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, display: str) -> None:
     began = time.time_ns() // 1_000_000
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
@@ -95,6 +96,7 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
     assert (kinds[0], kinds[-1]) == ("start", "end")
 
 
+@pytest.mark.real_start
 async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, display: str) -> None:
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
         await awaited("chunk", lambda: _chunks(home) >= 1)
@@ -195,6 +197,7 @@ def _is_stopped(recorder: "subprocess.Popen[str]") -> bool:
     return Path(f"/proc/{recorder.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
+@pytest.mark.real_start
 async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, display: str) -> None:
     assert "nothing is being recorded" in lucid(home, "pause").stderr
     with _record(home, display) as recorder:
@@ -244,6 +247,7 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         assert gap["t"] <= left <= back <= gap["until"]
 
 
+@pytest.mark.real_start
 async def test_recorder_killed_while_paused_keeps_recorded_data(home: Path, display: str) -> None:
     with _record(home, display) as recorder:
         await awaited("picture", lambda: list(home.rglob("0-*.journal")))
