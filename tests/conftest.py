@@ -7,6 +7,7 @@ import functools
 import gc
 import os
 import shutil
+import sys
 from collections.abc import Generator
 from pathlib import Path
 
@@ -17,11 +18,14 @@ from hypothesis import HealthCheck, settings
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
-from tests.features import COSTLY_FILES, HEAVY_FILES, is_feature_test
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
-from tests.selection import LONG, MARKERS, QUICK, TIERS, is_traced
+from tests.selection import DEFAULT, MARKERS, TIERS, is_extended, is_traced
 
 pytest_plugins = ["tests.processes"]
+# The support modules in the subdirectories assert too, and their failures should show the values.
+pytest.register_assert_rewrite(
+    *{f"tests.{path.parent.name}" for path in Path(__file__).parent.glob("*/__init__.py")} - sys.modules.keys()
+)
 
 GC_THRESHOLDS = (50_000, 10, 10)
 """With the default of 700 allocations, simulated networks and chains spend a twelfth of their time collecting."""
@@ -70,14 +74,8 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if is_feature_test(item.nodeid):
-        item.add_marker("feature")
-    elif item.nodeid.startswith(HEAVY_FILES) and (
-        item.nodeid.startswith(COSTLY_FILES) or item.get_closest_marker("system")
-    ):
-        item.add_marker("heavy")
-    if item.nodeid.startswith(COSTLY_FILES):
-        item.add_marker("costly")
+    if is_extended(item.nodeid, is_system=item.get_closest_marker("system") is not None):
+        item.add_marker("extended")
     if is_traced(item.nodeid):
         item.add_marker("traced")
         if {"EXAMPLES", "run_state_machine_as_test"} & vars(item.module).keys():  # type: ignore[attr-defined]
@@ -99,9 +97,8 @@ def pytest_timeout_set_timer() -> Generator[None, object, object]:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Skip the import of files that have no tests of the selected tier. None leaves the decision to other plugins."""
     expression = config.option.markexpr
-    wanted = [tier for tier in (*TIERS, QUICK, LONG) if f"{expression} and ".startswith(f"{tier.marks} and ")]
-    if not wanted or not collection_path.name.startswith("test_"):
+    wanted = [tier for tier in (DEFAULT, *TIERS.values()) if f"{expression} and ".startswith(f"{tier.marks} and ")]
+    if not wanted or not collection_path.match("test_*.py"):
         return None
-    if wanted[0] is QUICK and str(collection_path).endswith(COSTLY_FILES):
-        return True
-    return None if wanted[0].may_have(collection_path.read_text()) else True
+    file = os.path.relpath(collection_path, config.rootpath)
+    return None if wanted[0].may_have(file, collection_path.read_text()) else True

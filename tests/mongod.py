@@ -1,16 +1,16 @@
 """Real local MongoDB clusters: a replica set, or one shard behind a mongos. They end with the process that started
 them.
 
-Each cluster has its own loopback address, so its ports are free. `./lucid test` installs the programs in .run/mongodb.
+Each cluster has its own loopback address, so its ports are free. `./lucid setup extended` installs the programs in
+.run/mongodb.
 """
 
-import atexit
 import os
 import shutil
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
 from random import SystemRandom
@@ -29,6 +29,7 @@ NAMED: Final = "LUCID_TEST_MONGO_URI"
 PORT: Final = 27017
 _LEAN: Final = ("--quiet", "--nounixsocket", "--setParameter", "diagnosticDataCollectionEnabled=false")
 _SMALL: Final = ("--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "64")
+_shared_servers: Final = ExitStack()
 
 
 @cache
@@ -37,7 +38,7 @@ def program(name: str) -> str:
     path = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
     if path is None:
         pytest.skip(
-            f"{name} is not installed: install micromamba and run `./lucid test`, or set {NAMED} to an existing cluster"
+            f"{name} is not installed: install micromamba and run `./lucid setup extended`, or set {NAMED} to a cluster"
         )
     if (done := subprocess.run([path, "--version"], capture_output=True, check=False)).returncode:
         pytest.skip(f"{path} does not run on this machine (status {done.returncode}): MongoDB requires a CPU with AVX")
@@ -134,11 +135,16 @@ def servers() -> Iterator[Servers]:
 
 @cache
 def shared() -> str:
-    """Return the URL of a cluster that lives as long as this process, with {} in place of the database."""
+    """Return the URL of a cluster that the tests of a file share, with {} in place of the database."""
     if NAMED in os.environ:
         parts = urlsplit(os.environ[NAMED])
         return f"mongodb://{parts.netloc}/{{}}?{parts.query}"
-    opened = servers()
-    made = opened.__enter__()
-    atexit.register(opened.__exit__, None, None, None)
-    return made.replica_set("rs", range(PORT, PORT + 1))
+    return _shared_servers.enter_context(servers()).replica_set("rs", range(PORT, PORT + 1))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def shared_cluster() -> Iterator[None]:
+    """End the shared cluster, if a test has started it, after the last test of a file that imports this fixture."""
+    with _shared_servers:
+        yield
+    shared.cache_clear()

@@ -30,8 +30,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Final, NamedTuple, NoReturn
 
-from tests.__main__ import ROOT
-from tests.features import COSTLY_FILES
+from tests.costs import ROOT, beyond_share, stored_costs
 from tests.mistakes import Mutant, mutants_of, with_mistake
 from tests.selection import COVERED
 
@@ -42,6 +41,8 @@ PATIENCE, GRACE_S = 5, 3.0
 
 Consensus does no I/O, so a mutant can hang only by computing. With elapsed time, load would hide survivors.
 """
+AFFORDABLE_SHARE: Final = 0.3
+"""Mutants meet their module's own tests, and the cheapest other files up to this share of the suite's CPU time."""
 MEMORY: Final = 3 << 30
 """Address space limit in bytes, for mutants that allocate without end."""
 FAILED, USAGE, NO_TESTS = 3, 4, 5
@@ -162,6 +163,7 @@ def pytest_run(files: Iterable[str], *plugins: object) -> int:
 
     marks = "not system and not long"
     options = ["-x", "-q", "--tb=no", "--no-header", "--assert=plain", "-m", marks, "-o", "timeout=0"]
+    options += ["-p", "no:tests.processes"]  # its fork would lose the timer and the coverage
     return int(pytest.main([*options, *files], [_Quick, *plugins]))
 
 
@@ -214,7 +216,7 @@ def _measure(modules: Sequence[str], report: Path) -> int:
     coverage = Coverage(data_file=None, include=[str(ROOT / module) for module in modules], config_file=False)
     noted = _Measuring(coverage)
     # Every survivor would cost minutes in the costly files. Omitting them can only lower a score.
-    omitted = set(COSTLY_FILES) - {own_tests(module) for module in modules}
+    omitted = beyond_share(stored_costs(), AFFORDABLE_SHARE) - {own_tests(module) for module in modules}
     coverage.start()
     code = pytest_run([*COVERED, *(f"--ignore={file}" for file in omitted)], noted)
     coverage.stop()

@@ -5,57 +5,63 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from tests.costs import costly_files
+from tests.features import FEATURE_FILES, is_feature_test
+
 
 @dataclass(frozen=True, slots=True)
 class Tier:
     """A set of tests selected by markers."""
 
-    name: str
+    description: str
     marks: str
     """The expression for `pytest -m`."""
-    may_have: Callable[[str], bool]
-    """Whether a file with this text can contain tests of the tier. Other files are not imported."""
+    may_have: Callable[[str, str], bool] = lambda _file, _text: True
+    """Whether the file with this name and text can contain tests of the tier. Other files are not imported."""
+    has_coverage: bool = False
 
 
 _OTHER_TIER: Final = re.compile(r"^pytestmark = .*mark\.(component|system)", re.MULTILINE)
 _SYSTEM_TIER: Final = re.compile(r"^pytestmark = .*mark\.system", re.MULTILINE)
 
-UNIT: Final = Tier("unit", "not component and not system and not long", lambda text: not _OTHER_TIER.search(text))
-COMPONENT: Final = Tier(
-    "component", "component and not system and not long", lambda text: not _SYSTEM_TIER.search(text)
+ALL: Final = Tier("every test outside the long tier", "not long", has_coverage=True)
+DEFAULT: Final = Tier(
+    "the cheap tests, and a system test of each feature",
+    "not extended and not long",
+    lambda file, text: file in FEATURE_FILES or not (file in costly_files() or _SYSTEM_TIER.search(text)),
 )
-SYSTEM: Final = Tier("system", "system and not long", lambda text: "mark.system" in text)
-FEATURE: Final = Tier("system", f"{SYSTEM.marks} and feature", SYSTEM.may_have)
-"""The system tests that tests/features.py lists."""
-EXTENDED: Final = Tier("extended", f"{SYSTEM.marks} and not feature", SYSTEM.may_have)
-QUICK: Final = Tier("quick", "not system and not long and not costly", COMPONENT.may_have)
-"""The unit and component tests of the default run, which one job collects together."""
-COSTLY: Final = Tier("costly", "not system and not long and costly", COMPONENT.may_have)
-"""The unit and component tests in the files that tests/features.py leaves to the extended run."""
-LONG: Final = Tier("long", "long", lambda text: "mark.long" in text)
-TIERS: Final = (UNIT, COMPONENT, SYSTEM)
-"""The tiers of `./lucid test all`."""
-DEFAULT: Final = (QUICK, FEATURE)
-"""The tiers of `./lucid test` without arguments."""
+EXTENDED: Final = Tier("the tests that ./lucid test leaves out", "extended and not long", has_coverage=True)
+UNIT: Final = Tier(
+    "the unit tests", "not component and not system and not long", lambda _, text: not _OTHER_TIER.search(text)
+)
+COMPONENT: Final = Tier(
+    "the component tests",
+    "component and not system and not long",
+    lambda _, text: not _SYSTEM_TIER.search(text),
+    has_coverage=True,
+)
+SYSTEM: Final = Tier("the system tests", "system and not long", lambda _, text: "mark.system" in text)
+LONG: Final = Tier("the long tests", "long", lambda _, text: "mark.long" in text)
+TIERS: Final = {
+    "unit": UNIT,
+    "component": COMPONENT,
+    "system": SYSTEM,
+    "extended": EXTENDED,
+    "all": ALL,
+    "ci": ALL,  # a released name
+    "long": LONG,
+}
 
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
-    "feature: a system test that `./lucid test` runs; set automatically (see tests/features.py)",
-    "costly: a test that `./lucid test extended` runs; set automatically (see tests/features.py)",
-    "heavy: an extended test that `./lucid test ci` omits; set automatically (see tests/features.py)",
+    "extended: left out of `./lucid test`; set automatically, and on tests that need `./lucid setup extended`",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )
 
 TIMES: Final = "times"
-"""The file in a run's directory that lists each finished test file: seconds, CPU seconds, path."""
-
-FILES: Final = "files"
-"""The file in a run's directory in which each job lists the test files that it will run."""
-
-FAILURES: Final = "failures"
-"""The file in a run's directory that gets a summary of each failure as soon as it happens."""
+"""The file in a run's directory that lists each finished test: seconds, CPU seconds, ID."""
 
 COVERED: Final = ("tests/consensus", "tests/vectors")
 """The tests that must reach every branch of `consensus`."""
@@ -89,3 +95,8 @@ UNTRACED: Final = (
 def is_traced(test_id: str) -> bool:
     """Return whether the test with this pytest node ID runs under coverage."""
     return test_id.startswith(COVERED) and not test_id.startswith(UNTRACED)
+
+
+def is_extended(test_id: str, *, is_system: bool) -> bool:
+    """Return whether the default run leaves out the test with this pytest node ID."""
+    return not is_feature_test(test_id) and (is_system or test_id.partition("::")[0] in costly_files())

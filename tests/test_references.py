@@ -133,7 +133,7 @@ def long_sources():
     """Return the text of each file with long tests, and of the helpers that these import or start."""
     texts = {path.relative_to(ROOT): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
     helpers = {".".join(path.with_suffix("").parts): path for path in texts if not path.name.startswith("test_")}
-    paths = [path for path, text in texts.items() if path.name.startswith("test_") and LONG.may_have(text)]
+    paths = [path for path, text in texts.items() if path.name.startswith("test_") and LONG.may_have(str(path), text)]
     for path in paths:
         names = DOTTED_NAME.findall(texts[path]) + [name for _, name in imports(ast.parse(texts[path]).body)]
         paths += [helpers.pop(module) for name in names for module in (name, f"{name}.__main__") if module in helpers]

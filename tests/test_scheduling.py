@@ -1,4 +1,4 @@
-"""The admission gate, the division of tests among jobs, and reserved ports and displays."""
+"""The admission gate, the workers, the processes that tests leave behind, and reserved ports and displays."""
 
 import os
 import re
@@ -13,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from tests import scheduling
-from tests.__main__ import ROOT, Outcome, counts
+from tests.__main__ import Outcome, counts
+from tests.costs import ROOT, read_costs
 from tests.reservations import free_display, free_port, reserve
-from tests.scheduling import SLOWEST, Gate
-from tests.selection import FAILURES, UNTRACED
+from tests.scheduling import Gate
+from tests.selection import TIMES, UNTRACED
 
 pytestmark = pytest.mark.component
 
@@ -78,9 +79,7 @@ def test_a_weight_stays_readable_while_its_worker_queues_again(tmp_path, monkeyp
         assert (weights[0], weights[-1]) == ("1", "2")
 
 
-def test_the_tables_name_existing_tests():
-    for name in SLOWEST:
-        assert (ROOT / name).exists(), name
+def test_untraced_tests_exist():
     for entry in UNTRACED:
         file, _, test = entry.partition("::")
         assert f"def {test.partition('[')[0]}" in (ROOT / file).read_text(), entry
@@ -104,18 +103,19 @@ def test_another_process_gets_another_display():
 def run_suite(folder: Path, workers: int, **files: str) -> "subprocess.CompletedProcess[str]":
     for name, text in files.items():
         (folder / f"{name}.py").write_text(text)
-    plugins = ["-p", "tests.scheduling", "-p", "tests.workers", f"--gate={folder}", f"--workers={workers}"]
+    plugins = ["-p", "tests.processes", "-p", "tests.scheduling", "-p", "tests.workers"]
+    plugins += [f"--gate={folder}", f"--workers={workers}"]
     options = ["-q", "-rs", f"--rootdir={folder}", f"--junit-xml={folder / 'report.xml'}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     command = [sys.executable, "-m", "pytest", *plugins, *options, str(folder)]
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize("workers", [0, 1])
-def test_each_failure_is_summarised_once(workers, tmp_path):
+def test_each_failure_is_summarised_once(tmp_path):
     suite = "def test_passes(): pass\ndef test_fails(): raise ValueError('boom')\n"
-    assert run_suite(tmp_path, workers, test_suite=suite).returncode == 1
-    assert (tmp_path / FAILURES).read_text() == "!! FAILED test_suite.py::test_fails\n     ValueError: boom\n"
+    done = run_suite(tmp_path, 1, test_suite=suite)
+    assert done.returncode == 1
+    assert re.findall(r"!! .*\n.*", done.stdout) == ["!! FAILED test_suite.py::test_fails\n     ValueError: boom"]
 
 
 NOISY = """
@@ -135,7 +135,7 @@ def test_is_skipped(): pytest.skip("because it may")
 def test_workers_share_one_collection_and_report_each_test_once_with_its_own_output(tmp_path):
     names = ["test_a", "test_b", "test_c"]
     done = run_suite(tmp_path, 2, **dict.fromkeys(names, NOISY))
-    assert (done.returncode, counts(tmp_path / "report.xml")) == (1, Outcome(passed=3, failed=3, skipped=3))
+    assert (done.returncode, counts(tmp_path / "report.xml")) == (1, Outcome(3, 3, ("because it may",) * 3))
     assert sorted(re.findall(r"Captured stdout call -+\noutput of (\w+)\n(?!output)", done.stdout)) == names
     assert done.stdout.count("because it may") == 3
     assert [(tmp_path / f"{name}.imports").read_text() for name in names] == ["once"] * 3
@@ -146,7 +146,7 @@ def test_tests_that_a_dead_worker_did_not_finish_fail(tmp_path):
     dying = "import os\ndef test_before(): pass\ndef test_dies(): os._exit(0)\ndef test_after(): pass\n"
     done = run_suite(tmp_path, 2, test_a=dying, test_b="def test_elsewhere(): pass\n")
     assert (done.returncode, counts(tmp_path / "report.xml").failed) == (1, 2)
-    assert re.findall(r"FAILED \S+::(\w+)", (tmp_path / FAILURES).read_text()) == ["test_dies", "test_after"]
+    assert re.findall(r"!! FAILED \S+::(\w+)", done.stdout) == ["test_dies", "test_after"]
 
 
 def test_an_error_in_a_plugin_of_a_worker_is_shown(tmp_path):
@@ -154,3 +154,49 @@ def test_an_error_in_a_plugin_of_a_worker_is_shown(tmp_path):
     done = run_suite(tmp_path, 1, conftest=plugin, test_a="def test_never_starts(): pass\n")
     assert done.returncode == 1
     assert "ValueError: broken plugin" in done.stderr
+
+
+LEAKING = """
+import pathlib, subprocess
+from tests import processes
+processes.ENDING_S = 0
+
+def test_leaks():
+    pid = subprocess.check_output(["setsid", "sh", "-c", "sleep 600 >/dev/null & echo $!"])
+    pathlib.Path(__file__).with_name("leaked").write_bytes(pid)
+    while b"600" not in (words := pathlib.Path(f"/proc/{int(pid)}/cmdline").read_bytes().split(b"\\0")): pass
+def test_last(): pass
+"""
+SHARED = """
+import subprocess, pytest
+
+@pytest.fixture(scope="session", autouse=True)
+def server():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE):
+        yield
+"""
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_process_left_behind_fails_its_file_and_is_ended(workers, tmp_path):
+    clean = "def test_first(): pass\ndef test_second():\n    import tests.processes; tests.processes.ENDING_S = 60\n"
+    done = run_suite(tmp_path, workers, conftest=SHARED, test_a=LEAKING, test_b=clean)
+    assert (done.returncode, counts(tmp_path / "report.xml")) == (1, Outcome(passed=3, failed=1))
+    pid = int((tmp_path / "leaked").read_text())
+    assert f"left processes behind: {pid} sleep 600 from test_a.py::test_leaks (call)\n" in done.stdout
+    assert not Path(f"/proc/{pid}").exists()
+
+
+BUSY_ORPHAN = """
+import os, subprocess, sys, time
+WORK = "import os, time; os.fork() and os._exit(0); print(os.getpid())\\nwhile time.process_time() < 0.3: pass"
+
+def test_busy():
+    pid = int(subprocess.check_output([sys.executable, "-c", WORK]))
+    while os.path.exists(f"/proc/{pid}"): time.sleep(0.02)
+"""
+
+
+def test_cpu_time_of_an_orphan_counts_for_its_test(tmp_path):
+    assert run_suite(tmp_path, 1, test_a=BUSY_ORPHAN).returncode == 0
+    assert read_costs(tmp_path / TIMES)["test_a.py::test_busy"].cpu_seconds >= 0.28  # the kernel counts in hundredths

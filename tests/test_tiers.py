@@ -1,6 +1,5 @@
 """The test runner: how it counts results, and when a run fails."""
 
-import itertools
 import os
 import re
 import subprocess
@@ -9,11 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import ROOT, Outcome, counts, plan, progress, total, verdict
-from tests.features import COSTLY_FILES, FEATURE_TESTS, HEAVY_FILES, is_feature_test
-from tests.selection import COSTLY, DEFAULT, EXTENDED, FILES, TIERS, TIMES, is_traced
+from tests.__main__ import Outcome, counts, plan, total
+from tests.costs import ROOT, Cost, beyond_share, by_file, costly_files, read_costs, stored_costs, write_costs
+from tests.features import FEATURE_TESTS, is_feature_test
+from tests.selection import ALL, DEFAULT, EXTENDED, TIERS, is_extended
 
-FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
+UNMEASURED_FILES_MAX = 60
+"""How many test files may be added, moved or deleted before the costs have to be measured again."""
 
 
 def test_missing_or_truncated_report_is_a_failure(tmp_path: Path) -> None:
@@ -23,24 +24,9 @@ def test_missing_or_truncated_report_is_a_failure(tmp_path: Path) -> None:
 
 
 def test_the_total_is_the_sum_of_each_count() -> None:
-    assert total([BAD, SKIPPED, FINE]) == Outcome(passed=6, failed=1, skipped=2)
-    assert str(total([])) == "0 passed, 0 failed, 0 skipped"
-
-
-@pytest.mark.parametrize(
-    ("outcomes", "selected", "sentences"),
-    [
-        ([FINE, FINE, FINE], False, []),
-        ([FINE, BAD, FINE], False, ["component: 1 failed"]),
-        ([FINE, FINE, IDLE], False, ["system: ran no test"]),
-        ([FINE, SKIPPED, FINE], False, ["component: ran no test"]),
-        ([FINE, IDLE, IDLE], True, []),
-        ([BAD, IDLE, IDLE], True, ["unit: 1 failed"]),
-        ([IDLE, IDLE, SKIPPED], True, ["unit: ran no test", "component: ran no test", "system: ran no test"]),
-    ],
-)
-def test_failure_or_empty_tier_fails_the_run(outcomes: list[Outcome], selected: bool, sentences: list[str]) -> None:
-    assert verdict(list(zip(TIERS, outcomes, strict=True)), selected=selected) == sentences
+    outcomes = [Outcome(passed=3, failed=1), Outcome(skips=("a", "b")), Outcome(passed=3, skips=("a",))]
+    assert total(outcomes) == Outcome(6, 1, ("a", "b", "a"))
+    assert str(total(outcomes)) == "6 passed, 1 failed, 3 skipped"
 
 
 def test_system_marker_appears_only_as_a_marker() -> None:
@@ -64,29 +50,45 @@ def test_each_feature_names_an_existing_system_test(entry: str) -> None:
     assert is_feature_test(f"{entry}_and_more") is False
 
 
-def test_default_and_extended_runs_divide_each_tier_without_loss() -> None:
-    for values in itertools.product((False, True), repeat=5):
-        marks = dict(zip(("component", "system", "long", "feature", "costly"), values, strict=True))
-        divided = sum(eval(tier.marks, dict(marks)) for tier in (*DEFAULT, EXTENDED, COSTLY))
-        assert divided == sum(eval(tier.marks, dict(marks)) for tier in TIERS) == (not marks["long"]), marks
-    assert [file for file in (*COSTLY_FILES, *HEAVY_FILES) if not (ROOT / file).is_file()] == []
+def test_ci_runs_every_test_outside_the_long_tier() -> None:
+    assert (ROOT / ".ci" / "run").read_text().splitlines()[-1] == "exec ./lucid test all"
+    assert TIERS["all"].marks == TIERS["ci"].marks == "not long"
 
 
-def test_coverage_is_measured_once_by_the_extended_and_the_whole_run(tmp_path: Path) -> None:
-    for tiers, expected in ((DEFAULT, 0), ((EXTENDED, COSTLY), 1), (TIERS, 1)):
-        assert [job.name for job in plan(tiers, tmp_path)].count("coverage") == expected
+def test_default_run_imports_every_file_in_which_it_can_have_a_test() -> None:
+    for path in ROOT.joinpath("tests").rglob("test_*.py"):
+        file, text = str(path.relative_to(ROOT)), path.read_text()
+        tests = [f"{file}::test_any", *(test for test in FEATURE_TESTS if test.startswith(file))]
+        is_system = bool(re.search(r"^pytestmark = .*\.system", text, re.MULTILINE))
+        assert DEFAULT.may_have(file, text) == any(not is_extended(test, is_system=is_system) for test in tests), file
 
 
-def test_ci_omits_only_heavy_tests_and_none_that_measure_coverage(tmp_path: Path) -> None:
-    reduced = [job.marks for job in plan(TIERS, tmp_path, heavy=False)]
-    assert reduced == [f"{job.marks} and not heavy" for job in plan(TIERS, tmp_path)]
-    assert not any(map(is_traced, HEAVY_FILES))
+def test_coverage_is_measured_by_the_extended_and_the_whole_run(tmp_path: Path) -> None:
+    assert [plan(tier, tmp_path)[1] is not None for tier in (DEFAULT, EXTENDED, ALL)] == [False, True, True]
 
 
-def test_progress_counts_each_file_of_a_job_once(tmp_path: Path) -> None:
-    (tmp_path / TIMES).write_text("1.0\t0.5\ta.py\n")
-    (tmp_path / FILES).write_text("unit\ta.py\nunit\tb.py\nunit\ta.py\nsystem\ta.py\n")
-    assert progress(tmp_path) == "1 of 3 files done"
+@pytest.mark.parametrize("speed", [1, 7])
+def test_costly_files_are_the_same_on_a_faster_machine(speed: int, tmp_path: Path) -> None:
+    tests = {"a.py::one": 40, "a.py::two[x::y]": 30, "b.py::one": 20, "c.py::one": 6, "d.py::one": 4}
+    write_costs(tmp_path / "times", ((test, Cost(99, seconds / speed)) for test, seconds in tests.items()))
+    costs = by_file(read_costs(tmp_path / "times"))
+    assert [sorted(beyond_share(costs, share)) for share in (0.09, 0.11, 1.01)] == [
+        ["a.py", "b.py", "c.py"],
+        ["a.py", "b.py"],
+        [],
+    ]
+
+
+def test_file_without_a_stored_cost_runs_by_default() -> None:
+    assert not is_extended("tests/test_new.py::test_any", is_system=False)
+    assert is_extended(f"{min(costly_files())}::test_any", is_system=False)
+
+
+def test_stored_costs_describe_the_present_files() -> None:
+    files = {str(path.relative_to(ROOT)) for path in ROOT.joinpath("tests").rglob("test_*.py")}
+    measured = {file for file in files if not re.search(r"mark\.long", (ROOT / file).read_text())}
+    changed = (stored_costs().keys() - files) | (measured - stored_costs().keys())
+    assert len(changed) <= UNMEASURED_FILES_MAX, "run ./lucid test all, then .venv/bin/python -m tests.costs"
 
 
 SUITE = """
@@ -122,12 +124,12 @@ def test_runner_counts_results_and_prints_totals(tmp_path: Path) -> None:
 
     unit = run("unit")
     assert unit.returncode == 1
-    assert unit.stdout.splitlines()[-1] == "1 passed, 2 failed, 1 skipped"
-    assert "because it may" in unit.stdout
+    assert unit.stdout.splitlines()[-2:] == ["== 1 skipped: because it may", "1 passed, 2 failed, 1 skipped"]
     everything = run("-k", "passes or another")
     assert everything.returncode == 0
     assert everything.stdout.splitlines()[-1] == "2 passed, 0 failed, 0 skipped"
-    assert re.findall(r"^== (\w+) tier,", everything.stdout, flags=re.MULTILINE) == ["unit", "component", "system"]
+    nothing = run("-k", "skipped")
+    assert (nothing.returncode, nothing.stdout.splitlines()[-2]) == (1, "!! no test ran")
     assert run("long").stdout.splitlines()[-1] == "1 passed, 0 failed, 0 skipped"
     unusable = run("unit", "--no-such-option")
     assert unusable.returncode == 1

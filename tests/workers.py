@@ -7,6 +7,7 @@ with its own temporary directory. Only the parent prints.
 """
 
 import os
+import re
 import signal
 import sys
 import time
@@ -18,8 +19,10 @@ from typing import Final, cast
 
 import pytest
 
+from tests.processes import PROCESSES
+
 TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
-"""Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
+"""These tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 EXIT_S: Final = 60
 """How long the workers may take to exit after the last test. A thread that a test left behind would block them."""
 _INDEX_BYTES: Final = 2
@@ -87,6 +90,7 @@ def _work(config: pytest.Config, items: Iterator[pytest.Item], parent: Connectio
         os.dup2(nowhere.fileno(), 1)
     capture.start_global_capturing()
     capture.suspend_global_capture()
+    config.stash[PROCESSES].begin()
     config.pluginmanager.register(_Sender(config, parent))
     for item, following in pairwise(chain(items, [None])):
         config.hook.pytest_runtest_protocol(item=item, nextitem=following)
@@ -107,10 +111,18 @@ def _receive_reports(config: pytest.Config, connections: list[Connection]) -> se
                 connection.close()
                 continue
             report = config.hook.pytest_report_from_serializable(config=config, data=data)
-            config.hook.pytest_runtest_logreport(report=report)
+            _announce(config, report)
             if report.when == "teardown":
                 finished.add(report.nodeid)
     return finished
+
+
+def _announce(config: pytest.Config, report: pytest.TestReport) -> None:
+    """Log a report. Summarise a failure at once, because its traceback appears only at the end of the run."""
+    config.hook.pytest_runtest_logreport(report=report)
+    if report.failed:
+        errors = re.findall(r"^(?:E +| +\| )(\S*(?:Error|Warning)\b.*|assert .*)$", report.longreprtext, re.MULTILINE)
+        print(f"\n!! FAILED {report.nodeid}", *errors, sep="\n     ", flush=True)
 
 
 def _fail_unfinished(session: pytest.Session, finished: set[str]) -> None:
@@ -118,7 +130,7 @@ def _fail_unfinished(session: pytest.Session, finished: set[str]) -> None:
         if item.nodeid not in finished:
             reason = "E   ChildProcessError: a worker ended during this test or an earlier one"
             report = pytest.TestReport(item.nodeid, item.location, {}, "failed", reason, "call")
-            session.config.hook.pytest_runtest_logreport(report=report)
+            _announce(session.config, report)
 
 
 def _reap(pids: Sequence[int]) -> None:

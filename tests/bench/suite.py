@@ -1,6 +1,5 @@
 """The duration of the test suite against its budgets, and the CPU time of each file."""
 
-import ctypes
 import os
 import resource
 import subprocess
@@ -10,12 +9,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tests.__main__ import ROOT, TIMES_REPORT
 from tests.bench.measure import table
+from tests.costs import LAST_RUN, ROOT, by_file, costliest_first, read_costs, store_last_run
+from tests.fork_server import adopt_orphans
 
-BUDGET_MINUTES: Final = {"./lucid test": 10, ".ci/run": 50}
-"""The time that each command may take on two idle cores."""
-_PR_SET_CHILD_SUBREAPER: Final = 36
+BUDGET_MINUTES: Final = {"./lucid test": 10, ".ci/run": 70}
+"""The time that each command may take on two idle cores of a 2 GHz Xeon."""
 
 
 def run_measured(command: Sequence[str]) -> tuple[int, float]:
@@ -23,7 +22,7 @@ def run_measured(command: Sequence[str]) -> tuple[int, float]:
 
     This process adopts the orphans, because the time of a browser or a job whose parent died first is otherwise lost.
     """
-    ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    adopt_orphans()
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     with subprocess.Popen(command, cwd=ROOT) as process:
         while (ended := os.wait())[0] != process.pid:
@@ -33,7 +32,7 @@ def run_measured(command: Sequence[str]) -> tuple[int, float]:
 
 
 def main(_folder: Path, _rounds: int) -> None:
-    """Run each command once on two cores. Exit with 1 if it fails or exceeds its budget."""
+    """Run each command once on two cores, and store the files' costs. Exit with 1 if one fails or is too slow."""
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
     files = [["CPU-seconds", "command", "file"]]
     totals = [["command", "minutes", "budget", "CPU-seconds"]]
@@ -48,8 +47,10 @@ def main(_folder: Path, _rounds: int) -> None:
             continue
         if minutes > budget:
             problems.append(f"{command} took {minutes:.1f} minutes, above the budget of {budget}")
-        rows = [line.split("\t") for line in TIMES_REPORT.read_text().splitlines()[1:]]
-        files += [[cpu, command, file] for _, cpu, file in rows]
+        costs = costliest_first(by_file(read_costs(LAST_RUN)))
+        files += [[f"{cost.cpu_seconds:.1f}", command, file] for file, cost in costs]
+        if command == ".ci/run":
+            store_last_run()
     table(files)
     table(totals)
     if problems:

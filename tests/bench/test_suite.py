@@ -27,16 +27,19 @@ raise SystemExit(7)
 
 @pytest.mark.parametrize(
     ("default_s", "ci_s", "code", "problem"),
-    [(600, 3_000, 0, ""), (601, 0, 0, "budget of 10$"), (0, 3_001, 0, "budget of 50$"), (0, 0, 1, "failed")],
+    [(600, 4_200, 0, ""), (601, 0, 0, "budget of 10$"), (0, 4_201, 0, "budget of 70$"), (0, 0, 1, "failed")],
 )
 def test_each_exceeded_budget_is_reported(default_s, ci_s, code, problem, monkeypatch, tmp_path):
     monkeypatch.setattr(suite, "time", SimpleNamespace(monotonic=iter([0, default_s, 0, ci_s]).__next__))
     monkeypatch.setattr(suite, "run_measured", lambda _: (code, 1))
-    monkeypatch.setattr(suite, "TIMES_REPORT", tmp_path / "times")
+    monkeypatch.setattr(suite, "LAST_RUN", tmp_path / "times")
+    stored = []
+    monkeypatch.setattr(suite, "store_last_run", lambda: stored.append(True))
     monkeypatch.setattr(suite.os, "sched_setaffinity", lambda *_: None)
-    suite.TIMES_REPORT.write_text("heading\n2\t1\tfile\n")
+    suite.LAST_RUN.write_text("# heading\n2\t1\tfile\n")
     with pytest.raises(SystemExit, match=problem) if problem else nullcontext():
         suite.main(tmp_path, 1)
+    assert len(stored) == (not code)
 
 
 @pytest.mark.component

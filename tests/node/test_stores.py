@@ -6,11 +6,12 @@ from unittest.mock import ANY
 import pytest
 
 from tests import mongod
+from tests.mongod import shared_cluster
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
 from tests.node.store.mongo_homes import url
 
-__all__ = ["home", "passphrase", "recorded", "typed", "url"]
-pytestmark = pytest.mark.component
+__all__ = ["home", "passphrase", "recorded", "shared_cluster", "typed", "url"]
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 
 def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, recorded: str) -> None:

@@ -16,7 +16,7 @@ from node.alerts.state import HealthState
 from node.health.metrics import FORMER, alerting_rules, format_metrics
 from tests.node.health.daemon_status import DAEMON_STATUS
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 ROOT = Path(__file__).parents[3]
 PROMTOOL = Path(sys.prefix) / "promtool"
 """Installed by `./lucid test`."""
@@ -29,7 +29,7 @@ STEP = 5
 
 def promtool(*words: str | Path, typed: str = "") -> str:
     if not PROMTOOL.exists():
-        pytest.skip(f"{PROMTOOL} is not there: `./lucid test` brings it")
+        pytest.skip(f"{PROMTOOL} is not there: run `./lucid setup extended`")
     done = subprocess.run([PROMTOOL, *words], input=typed, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

@@ -15,7 +15,7 @@ from tests.node.appliance.seeds import read, required_options
 from tests.node.command_line import Typed, passphrase, typed
 
 __all__ = ["passphrase", "required_options", "typed"]
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 CLOUD_INIT = Path("/usr/lib/python3/dist-packages/cloudinit/config/schemas/schema-cloud-config-v1.json")
 SSH = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ8f me@home"

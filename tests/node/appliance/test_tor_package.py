@@ -19,7 +19,7 @@ import pytest
 from node.appliance import tor_package
 from node.cli import main
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 OLD, NEW = "0.4.8.10", "0.4.9.11"
 
 

@@ -79,6 +79,7 @@ def test_set_up_that_would_fail_at_login_is_refused(words: tuple[str, ...], expe
     assert not Path("config").exists()
 
 
+@pytest.mark.extended
 def test_tpm_unlocks_the_keys(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with machine(tmp_path / "tpm") as tpm:
         monkeypatch.setenv("TPM2TOOLS_TCTI", tpm)

@@ -27,8 +27,11 @@ from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples
+from tests.mongod import shared_cluster
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.node.store.sample_rows import many_rows
+
+__all__ = ["shared_cluster"]
 
 Engine = Callable[[Path], AbstractAsyncContextManager[Store]]
 
@@ -66,7 +69,7 @@ async def mongo(path: Path) -> AsyncIterator[Store]:
             yield store
 
 
-in_cluster = pytest.param(mongo, marks=pytest.mark.component)
+in_cluster = pytest.param(mongo, marks=[pytest.mark.component, pytest.mark.extended])
 every_engine = pytest.mark.parametrize("engine", [lmdb, memory, logged, in_cluster])
 every_reader = pytest.mark.parametrize("engine", [lmdb, memory, logged])  # the MongoDB store reads through LMDB
 
@@ -160,7 +163,7 @@ async def test_a_scan_longer_than_a_page_misses_nothing_in_either_direction(engi
 
 
 @pytest.mark.component
-@pytest.mark.parametrize("engine", [lmdb, memory, logged, mongo])
+@pytest.mark.parametrize("engine", [lmdb, memory, logged, in_cluster])
 async def test_the_contract_holds_for_100_000_rows_with_keys_of_mixed_lengths(engine: Engine, tmp_path: Path) -> None:
     """The rows are checked in a store that was rebuilt from the engine's durable form: MongoDB, or the redo log."""
     model, path = many_rows(100_000), tmp_path / "store"

@@ -23,12 +23,13 @@ from node.store.mongodb.mongo import ClusterMismatchError
 from node.store.mongodb.mongorows import VALUE_BYTES_MAX, MongoRows
 from node.store.rows import row_key
 from tests import mongod
+from tests.mongod import shared_cluster
 from tests.node.command_line import Typed, passphrase, typed
 from tests.node.store.mongo_homes import ROWS, home, stored_rows, url
 from tests.node.store.sample_rows import many_rows
 
-__all__ = ["home", "passphrase", "typed", "url"]
-pytestmark = pytest.mark.component
+__all__ = ["home", "passphrase", "shared_cluster", "typed", "url"]
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 Db = Database[dict[str, Any]]
 LOST = row_key("sessions", (7,))

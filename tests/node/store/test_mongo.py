@@ -25,10 +25,11 @@ from node.store.mongodb.mongourl import InvalidClusterUrlError, validate_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod
+from tests.mongod import shared_cluster
 from tests.node.store.mongo_homes import ROWS, home, stored_rows, url
 from tests.system.waiting import awaited
 
-__all__ = ["home", "url"]
+__all__ = ["home", "shared_cluster", "url"]
 
 
 def is_marked_as_copy(home: Home) -> bool:
@@ -58,6 +59,7 @@ def test_cluster_url_must_be_local_and_contain_no_password(url: str, why: str) -
 
 
 @pytest.mark.component
+@pytest.mark.extended
 def test_a_stand_alone_server_is_refused(tmp_path: Path) -> None:
     with mongod.servers() as made:
         made.mongod(mongod.PORT)
@@ -76,6 +78,7 @@ def test_members_with_host_names_are_refused(kind: str) -> None:
 
 
 @pytest.mark.component
+@pytest.mark.extended
 async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, home: Home, tmp_path: Path) -> None:
     await store_location.move_to(home, url, "", lambda _: None)
     old = (home.store / "data.mdb").read_bytes()
@@ -147,6 +150,7 @@ def killed_at(step: int, move: Callable[[], object]) -> bool:
     "ignore:.*multi-threaded:DeprecationWarning"
 )  # raised by Python 3.12; the remaining threads are idle
 @pytest.mark.component
+@pytest.mark.extended
 def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, home: Home) -> None:
     def there() -> None:
         trio.run(store_location.move_to, home, url, "", lambda _: None)
@@ -178,6 +182,7 @@ def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, home: Home)
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 @pytest.mark.component
+@pytest.mark.extended
 def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, home: Home) -> None:
     async def write(value: bytes) -> None:
         async with open_store(home) as store:
@@ -208,6 +213,7 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
 
 
 @pytest.mark.component
+@pytest.mark.extended
 async def test_commits_continue_after_primary_failure_and_none_is_lost(tmp_path: Path) -> None:
     with mongod.servers() as made:
         url = await trio.to_thread.run_sync(made.replica_set, "three", range(mongod.PORT, mongod.PORT + 3))
@@ -234,6 +240,7 @@ async def test_commits_continue_after_primary_failure_and_none_is_lost(tmp_path:
 
 
 @pytest.mark.component
+@pytest.mark.extended
 async def test_a_sharded_cluster_spreads_the_records(home: Home) -> None:
     with mongod.servers() as made:
         url = (await trio.to_thread.run_sync(made.sharded)).format("lucid")

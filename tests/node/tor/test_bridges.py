@@ -96,6 +96,7 @@ async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict
 
 @pytest.mark.component
 @pytest.mark.parametrize("transport", ["", "obfs4"])
+@pytest.mark.extended
 async def test_node_with_bridge_connects_only_to_the_bridge(private_tor: PrivateTor, transport: str) -> None:
     with tempfile.TemporaryDirectory(prefix="br") as directory:
         folder = Path(directory)

@@ -21,7 +21,7 @@ from node.wallet.signers import DeviceSigner, signer
 from node.wallet.vault import Secrets, seal_vault
 from tests.node.wallet.signer_contract import check
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 SOFTHSM = Path("/usr/lib/softhsm/libsofthsm2.so")
 PIN = "271828"
 
@@ -29,7 +29,7 @@ PIN = "271828"
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """SoftHSM with two tokens. The library reads its settings only once per process."""
-    assert shutil.which("softhsm2-util"), "softhsm2 is not installed: `./lucid test` brings it"
+    assert shutil.which("softhsm2-util"), "softhsm2 is not installed: run `./lucid setup extended`"
     folder = tmp_path_factory.mktemp("softhsm")
     (folder / "tokens").mkdir()
     (folder / "conf").write_text(f"directories.tokendir = {folder}/tokens\nlog.level = ERROR\n")

@@ -15,7 +15,7 @@ from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, seal_vault
 from tests.node.wallet.software_tpm import machine
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 PHRASE = b"a horse in the rain"
 
 
