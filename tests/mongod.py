@@ -1,7 +1,7 @@
 """Real local MongoDB clusters: a replica set, or one shard behind a mongos. They end with the process that started
 them.
 
-Each cluster has its own loopback address, so its ports are free. `./lucid setup extended` installs the programs in
+Each cluster has its own loopback address, so its ports are free. `./lucid setup test` installs the programs in
 .run/mongodb.
 """
 
@@ -38,7 +38,7 @@ def program(name: str) -> str:
     path = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
     if path is None:
         pytest.skip(
-            f"{name} is not installed: install micromamba and run `./lucid setup extended`, or set {NAMED} to a cluster"
+            f"{name} is not installed: install micromamba and run `./lucid setup test`, or set {NAMED} to a cluster"
         )
     if (done := subprocess.run([path, "--version"], capture_output=True, check=False)).returncode:
         pytest.skip(f"{path} does not run on this machine (status {done.returncode}): MongoDB requires a CPU with AVX")

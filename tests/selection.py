@@ -55,7 +55,7 @@ TIERS: Final = {
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
-    "extended: left out of `./lucid test`; set automatically, and on tests that need `./lucid setup extended`",
+    "extended: left out of `./lucid test`; set automatically, and by hand on tests that need more than it installs",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )

@@ -212,7 +212,7 @@ TASKS: Final[dict[str, Task]] = {
     "lock": lock,
     "package": module_task("node release build", "python"),
     "release": module_task("node release", "python"),
-    "pictures": module_task("tests.pictures", "test", in_root=True),
+    "pictures": module_task("tests.pictures", "default", in_root=True),
     "bench": bench,
     "audit": audit,
     "fuzz": fuzz,

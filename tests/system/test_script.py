@@ -221,7 +221,7 @@ def add_npm_folders(machine: Machine, *names: str) -> None:
 
 
 def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -> None:
-    names = ("tests/interop", "contracts", "pipeline/proofs/page", "tests/viewer", "tests/rpc")
+    names = ("pipeline/proofs/page", "tests/viewer", "tests/interop", "contracts", "tests/rpc")
     folders = [machine.project / name for name in names]
     machine.lucid("test", "unit")
     add_npm_folders(machine, *names)
@@ -243,6 +243,15 @@ def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -
         lock.write("\n")
     machine.lucid("test", "component")
     assert machine.called() == [npm[0], test]
+
+
+def test_default_run_installs_no_other_implementations(machine: Machine) -> None:
+    names = ("pipeline/proofs/page", "tests/viewer")
+    machine.lucid("test", "unit")
+    add_npm_folders(machine, *names)
+    assert machine.lucid("test").returncode == 0
+    npm = [f"npm ci in {machine.project / '.venv' / Path(name).name}" for name in names]
+    assert machine.called() == [*npm, f"{machine.project}||-P -m tests"]
 
 
 def test_oracle_environment_is_separate_and_created_on_demand(machine: Machine) -> None:
@@ -512,7 +521,7 @@ def test_lint_runs_every_check_and_lists_failures(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "is_needed"), [((), False), (("component",), False), (("extended",), True), (("-k", "rdp"), True)]
+    ("arguments", "is_needed"), [((), False), (("component",), True), (("extended",), True), (("-k", "rdp"), True)]
 )
 def test_only_runs_that_may_include_extended_tests_need_their_packages(machine: Machine, arguments, is_needed) -> None:
     refused = machine.lucid("test", *arguments, ID="1000", MISSING="xterm remmina")
@@ -537,6 +546,6 @@ def test_package_and_service_names_follow_the_debian_release(
     release.write_text(f"VERSION_CODENAME={codename}\n")
     script = machine.project / "lucid"
     script.write_text(script.read_text().replace("/etc/os-release", f"'{release}'"))
-    refused = machine.lucid("test", ID="1000", MISSING="freerdp2-x11 freerdp3-x11 cloud-init")
-    assert f"--no-install-recommends cloud-init {package};" in refused.stderr
+    refused = machine.lucid("test", "all", ID="1000", MISSING="freerdp2-x11 freerdp3-x11 cloud-init")
+    assert f"--no-install-recommends {package} cloud-init;" in refused.stderr
     assert f" {service} " in refused.stderr

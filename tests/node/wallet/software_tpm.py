@@ -11,7 +11,7 @@ from pathlib import Path
 @contextmanager
 def machine(folder: Path) -> Iterator[str]:
     """Run a separate TPM on a socket and yield its TCTI string for tpm2-tools."""
-    assert shutil.which("swtpm"), "swtpm is not installed: run `./lucid setup extended`"
+    assert shutil.which("swtpm"), "swtpm is not installed: run `./lucid setup test`"
     folder.mkdir()
     with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as control:
         server.bind(f"{folder}/sock")

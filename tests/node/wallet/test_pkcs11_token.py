@@ -29,7 +29,7 @@ PIN = "271828"
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """SoftHSM with two tokens. The library reads its settings only once per process."""
-    assert shutil.which("softhsm2-util"), "softhsm2 is not installed: run `./lucid setup extended`"
+    assert shutil.which("softhsm2-util"), "softhsm2 is not installed: run `./lucid setup test`"
     folder = tmp_path_factory.mktemp("softhsm")
     (folder / "tokens").mkdir()
     (folder / "conf").write_text(f"directories.tokendir = {folder}/tokens\nlog.level = ERROR\n")
