@@ -15,6 +15,8 @@ QUICK = [
     "--option",
     "look_ups=60",
 ]
+SHORT_EPOCHS = ["--minutes", "60", "--option", "hour_slots=3", "--option", "report_slots=6"]
+"""Ten epochs of three slots, for a consensus scenario."""
 CUT_OFF = """
 nodes = 8
 minutes = 14

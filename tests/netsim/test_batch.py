@@ -40,6 +40,7 @@ def without_host_metrics(numbers: Any) -> Any:
 
 
 @pytest.mark.component
+@pytest.mark.usefixtures("without_matplotlib")
 def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", *WORDS, "--seed", "3", "--seeds", "3", "--jobs", "3", "--out", str(tmp_path), "--json"]) == 0
     together = json.loads(capsys.readouterr().out)
@@ -63,6 +64,7 @@ def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.Cap
 
 
 @pytest.mark.component
+@pytest.mark.usefixtures("without_matplotlib")
 def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     from tests.netsim.command_lines import CUT_OFF
 
@@ -83,11 +85,12 @@ def test_run_without_result_fails_batch_with_its_error_output() -> None:
 
 
 @pytest.mark.component
+@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.real_start
 def test_ctrl_c_keeps_completed_seeds(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "netsim", "run", "bootstrap", "--nodes", "40", "--seeds", "40", "--jobs", "1"]
-    quick = ["--minutes", "14", "--option", "join_s=10", "--option", "messages=10", "--option", "look_ups=10"]
+    command = [sys.executable, "-m", "netsim", "run", *WORDS, "--seeds", "40", "--jobs", "1"]
     running = subprocess.Popen(
-        [*command, *quick, "--out", str(tmp_path), "--json"], cwd=ROOT, stdout=subprocess.PIPE, start_new_session=True
+        [*command, "--out", str(tmp_path), "--json"], cwd=ROOT, stdout=subprocess.PIPE, start_new_session=True
     )
     deadline = time.monotonic() + 120
     while not (tmp_path / "seed-3").exists() and time.monotonic() < deadline:
@@ -168,18 +171,8 @@ def test_only_common_metrics_are_kept_and_missing_counters_are_zero() -> None:
 @pytest.mark.component
 def test_progress_callback_covers_all_seeds() -> None:
     heard: list[tuple[float, int]] = []
-    words = [
-        "durability",
-        "--nodes",
-        "10",
-        "--minutes",
-        str(40 * 24 * 60),
-        "--option",
-        "chunks=5",
-        "--option",
-        "liars=0",
-    ]
-    play(words, [1, 2], 2, None, lambda done, of: heard.append((done, of)))
+    # However fast a run is, it reports its first simulated second, which is 0.1 % of this one.
+    play(WORDS, [1, 2], 2, None, lambda done, of: heard.append((done, of)))
     shares = [done for done, _ in heard]
     assert shares == sorted(shares)
     assert shares[-1] == 2

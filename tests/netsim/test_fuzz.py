@@ -86,20 +86,26 @@ def unbounded(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("plant", "check", "kind"),
+    ("plant", "check", "exposed_by"),
     [
         (lost_message, "Directories", "overlay"),
-        (double_vote, "CrookedCaught", "agreement"),
+        (double_vote, "CrookedCaught", "agree-equivocate"),
         (unrepaired, "Mended", "durability"),
         (unbounded, "KeptBounded", "overlay"),
     ],
 )
 def test_injected_bug_is_found_within_budget(
-    plant: Callable[[pytest.MonkeyPatch], None], check: str, kind: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    plant: Callable[[pytest.MonkeyPatch], None],
+    check: str,
+    exposed_by: str,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
 ) -> None:
+    """`exposed_by` is a scenario or a kind of scenario."""
     plant(monkeypatch)
     for number in range(BUDGET):
-        if named(random_recipe(3, number).scenario).kind != kind:
+        scenario = named(random_recipe(3, number).scenario)
+        if exposed_by not in {scenario.name, scenario.kind}:
             continue  # the fuzzer would run this one too, but it cannot expose the bug
         failures = hunt(3, [number], 0, build, lambda _prey: None)
         if failures and failures[0].broken is not None and failures[0].broken.check == check:

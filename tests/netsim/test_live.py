@@ -11,14 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netsim.__main__ import main
+from netsim.results import live
 from netsim.results.live import BARS, POINTS, Curve, format_duration
-from tests.netsim.command_lines import ROOT
-
-RUNS = {
-    "bootstrap": ("--nodes 20 --minutes 20", "mean peer directory completeness", " %"),
-    "agree-steady": ("--nodes 12 --minutes 300", "finality lag in epochs", ""),
-    "gossip-cold-boot": ("--nodes 20", "Sybil share of honest meshes", " %"),
-}
+from tests.netsim.command_lines import ROOT, SHORT_EPOCHS
 
 
 def _on_a_terminal(words: list[str]) -> tuple[int, str, str]:
@@ -41,19 +37,49 @@ def _on_a_terminal(words: list[str]) -> tuple[int, str, str]:
     return process.returncode, said, shown.decode()
 
 
+def assert_shows_progress(shown: str, metric: str, unit: str) -> None:
+    assert re.search(r"\d\.\d%  .* of .* events, [\d,]+/s, .* left", shown)
+    assert re.search(rf"{metric}: [\d.e+]+{unit}  [{BARS}]+", shown), shown[-2_000:]
+
+
 @pytest.mark.component
-@pytest.mark.parametrize("scenario", RUNS)
-def test_run_shows_progress_and_key_metric_curve(scenario: str) -> None:
-    words, name, value = RUNS[scenario]
-    command = [sys.executable, "-m", "netsim", "run", scenario, *words.split(), "--json"]
+def test_run_shows_progress_and_key_metric_curve() -> None:
+    command = [sys.executable, "-m", "netsim", "run", "bootstrap", "--nodes", "20", "--minutes", "20", "--json"]
     code, said, shown = _on_a_terminal(command)
     assert code == 0
-    assert re.search(r"\d\.\d%  .* of .* events, [\d,]+/s, .* left", shown)
-    assert re.search(rf"{name}: [\d.e+]+{value}  [{BARS}]+", shown), shown[-2_000:]
+    assert_shows_progress(shown, "mean peer directory completeness", " %")
     assert shown.endswith("\r\x1b[K\r\n\x1b[K\r\x1b[A")
     plain = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     assert plain.stderr == ""
     assert json.loads(said)["digest"] == json.loads(plain.stdout)["digest"]
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(
+    ("words", "metric", "unit"),
+    [
+        (["agree-steady", "--nodes", "4", *SHORT_EPOCHS], "finality lag in epochs", ""),
+        (
+            ["gossip-cold-boot", "--nodes", "12", "--option", "rate=50", "--option", "sybils=100"],
+            "Sybil share of honest meshes",
+            " %",
+        ),
+    ],
+    ids=["agreement", "siege"],
+)
+def test_key_metric_is_shown_without_changing_the_trace(
+    words: list[str], metric: str, unit: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert main(["run", *words, "--json"]) == 0
+    plain = capsys.readouterr()
+    assert plain.err == ""
+    monkeypatch.setattr(live, "EVERY_S", 0)  # a short run could end before its second redraw
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert main(["run", *words, "--json"]) == 0
+    said, shown = capsys.readouterr()
+    assert_shows_progress(shown, metric, unit)
+    assert shown.endswith("\r\x1b[K\n\x1b[K\r\x1b[A")
+    assert json.loads(said)["digest"] == json.loads(plain.out)["digest"]
 
 
 @given(st.lists(st.floats(0, 1e9), max_size=1_000))

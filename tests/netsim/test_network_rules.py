@@ -62,11 +62,11 @@ def test_halving_slot_length_doubles_blocks(capsys: pytest.CaptureFixture[str]) 
 @pytest.mark.component
 def test_network_file_configures_simulation(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = network_file(tmp_path / "ours.network", rule=LeaderRule.RANK)
-    words = ["run", "agree-churn", "--nodes", "3", "--minutes", "300", "--json"]
+    words = ["run", "agree-churn", "--nodes", "3", "--minutes", "150", "--json"]
     assert main([*words, "--network", str(file)]) == HELD
     numbers = json.loads(capsys.readouterr().out)
-    assert (numbers["slots"], numbers["options"]["rule"]) == (298, 2)
-    (tmp_path / "mine.toml").write_text('base = "agree-churn"\nnodes = 3\nminutes = 300\nnetwork = "ours.network"\n')
+    assert (numbers["slots"], numbers["options"]["rule"]) == (148, 2)
+    (tmp_path / "mine.toml").write_text('base = "agree-churn"\nnodes = 3\nminutes = 150\nnetwork = "ours.network"\n')
     assert main(["run", str(tmp_path / "mine.toml"), "--json"]) == HELD
     assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
     again = numbers["command"].split()[1:]  # works without the file
@@ -77,6 +77,7 @@ def test_network_file_configures_simulation(tmp_path: Path, capsys: pytest.Captu
 
 @pytest.mark.component
 @pytest.mark.parametrize(("rules", "adoption_era", "code"), [(1, 0, BROKE), (2, 0, HELD), (1, 1, HELD)])
+@pytest.mark.usefixtures("without_matplotlib")
 def test_network_file_selects_the_rules(rules: int, adoption_era: int, code: int, tmp_path: Path) -> None:
     file = network_file(tmp_path / "ours.network", slot_s=120, rules=rules, adoption_era=adoption_era)
     words = ["run", "club-founder-leaves", "--minutes", "120", "--network", str(file), "--out", str(tmp_path / "out")]

@@ -14,7 +14,7 @@ from netsim.results.page import NAME, page, write
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS
 from tests.browser import browser
-from tests.netsim.command_lines import QUICK
+from tests.netsim.command_lines import QUICK, SHORT_EPOCHS
 
 pytestmark = pytest.mark.component
 
@@ -76,6 +76,7 @@ async def inspect_report(path: Path) -> dict[str, Any]:
     return report | {"played": stepped + report["played"]}
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path), "--json"]) == 0
     numbers = json.loads(capsys.readouterr().out)
@@ -101,10 +102,9 @@ async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFi
     assert "Model" in seen["text"]
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert (
-        main(["run", "agree-steady", "--nodes", "4", "--minutes", "360", "--seeds", "2", "--out", str(tmp_path)]) == 0
-    )
+    assert main(["run", "agree-steady", "--nodes", "4", *SHORT_EPOCHS, "--seeds", "2", "--out", str(tmp_path)]) == 0
     assert str(tmp_path / NAME) in capsys.readouterr().out
     seen = await inspect_report(tmp_path / NAME)
     assert seen["title"] == "agree-steady: 4 nodes, seeds 1 to 2"
@@ -115,10 +115,11 @@ async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, caps
     assert all((tmp_path / link).exists() for link in links)
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     runs = [tmp_path / "a", tmp_path / "b"]
     for run, nodes in zip(runs, ("3", "5"), strict=True):
-        assert main(["run", "agree-steady", "--nodes", nodes, "--minutes", "300", "--out", str(run)]) == 0
+        assert main(["run", "agree-steady", "--nodes", nodes, *SHORT_EPOCHS, "--out", str(run)]) == 0
     assert main(["compare", *map(str, runs), "--out", str(tmp_path / "both")]) == 0
     assert str(tmp_path / "both" / NAME) in capsys.readouterr().out
     seen = await inspect_report(tmp_path / "both" / NAME)

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -70,8 +71,8 @@ def test_rehearsal_without_faults_does_not_pass(monkeypatch: pytest.MonkeyPatch)
     assert any("INCONCLUSIVE" in complaint for complaint in rehearse(1, 5, 6).complaints)
 
 
-def _rehearse_seeds(count: int) -> list[RehearsalResult]:
-    return [rehearse(seed, 6, 12) for seed in range(count)]
+def _rehearse_seeds(count: int) -> Iterator[RehearsalResult]:
+    return (rehearse(seed, 6, 12) for seed in range(count))
 
 
 def test_ctrl_c_inside_exception_groups_is_reported_as_interrupt(

@@ -139,6 +139,7 @@ def test_empty_fault_plan_is_refused(faults: str, run: Run) -> None:
     assert "the fault plan is empty" in result["error"]
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 def test_every_form_of_the_report_has_the_evidence_and_the_command(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
