@@ -89,9 +89,9 @@ def find_restorable_losses(root: Path) -> Iterator[str]:
 def find_restorable_damage(root: Path) -> list[Path]:
     """Return the damaged state files that an earlier snapshot may repair."""
     scan = DamageScan()
+    left_out = tuple(f"{path}/" for path in (*NOT_IN_SNAPSHOTS, *_NEVER_RESTORED))
     for kind in STATE_FILES:
-        is_left_out = any(map(Path(kind.pattern).is_relative_to, (*NOT_IN_SNAPSHOTS, *_NEVER_RESTORED)))
-        if kind.on_damage is not OnDamage.REBUILD and not is_left_out:
+        if kind.on_damage is not OnDamage.REBUILD and not f"{kind.pattern}/".startswith(left_out):
             list(kind.find_damage(root, scan))
     return sorted(scan.damaged)
 

@@ -9,8 +9,9 @@ from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from pathlib import Path
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from node import value_parsers
 from node.console import shell_word
@@ -320,7 +321,7 @@ class Home:
 
     def is_unset(self, name: str) -> bool:
         """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
-        table = value_parsers.settings(self._read_settings()[0])
+        table = _parse_settings(self._read_settings()[0])
         return all(name not in section for section in table.values())
 
     def write_settings(self, chosen: Mapping[str, int | str]) -> None:
@@ -383,11 +384,16 @@ class Home:
             raise
 
 
+@lru_cache(maxsize=1)  # a command reads its settings many times
+def _parse_settings(text: str) -> Mapping[str, Any]:
+    return value_parsers.settings(text)
+
+
 def read_settings(file: Path) -> tuple[str, Config]:
     """Return the text and the settings of a file, which may be absent. Raise UsageError or UnavailableError."""
     try:
         text = value_parsers.decode_text(file.read_bytes())
-        return text, validate(file, text, value_parsers.settings(text))
+        return text, validate(file, text, _parse_settings(text))
     except FileNotFoundError:
         return "", Config()
     except OSError as error:
