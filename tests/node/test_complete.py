@@ -19,9 +19,9 @@ from node.sessions.records import Row
 from node.store import Delete, Put
 from node.wallet.vault import open_vault, seal_vault
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from tests.node.backup.machines import files_in, flip_a_bit
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.web.application import new_app
 from tests.node.web.clients import bearer
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -90,7 +90,7 @@ async def test_export_play_and_api_request_chunk_repair_and_recheck(
 
     control, is_repaired = ControlServer(home), daemon == "repairs"
     control.add("restore", restore)
-    transport = httpx.ASGITransport(make_app(Home(home)))
+    transport = httpx.ASGITransport(new_app(Home(home)))
     async with trio.open_nursery() as nursery, httpx.AsyncClient(transport=transport) as client:
         await nursery.start(control.serve)
         for words in (["export", "--with-chunks"], ["play"]):

@@ -25,8 +25,8 @@ from node.sessions.records import load_one
 from node.store import Delete, LegalHoldError
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.web.application import new_app
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -184,7 +184,7 @@ def test_a_terminal_asks_for_reasons(recorded: str, typed: Typed, home: Path, mo
 async def test_the_web_names_who_released_a_hold(recorded: str, home: Path) -> None:
     accounts = Accounts(Home(home).web)
     token = {"authorization": f"Bearer {accounts.issue_token('bot', frozenset(Scope))}"}
-    transport = httpx.ASGITransport(make_app(Home(home)))
+    transport = httpx.ASGITransport(new_app(Home(home)))
     async with (
         daemon(home),
         httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=token) as client,

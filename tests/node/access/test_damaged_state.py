@@ -31,10 +31,10 @@ from node.sharing.guest.machines import save_machine
 from node.sharing.host.takeover import take_over_display
 from node.sharing.protocol import GUESTS
 from node.web.accounts import ROLES, Accounts, Scope
-from node.web.app import make_app
 from node.web.auth import COOKIE
 from pipeline.clock import wall_ms
 from tests.node.access.machine import add, new_home
+from tests.node.web.application import new_app
 
 pytestmark = pytest.mark.component
 PASSPHRASE = b"correct horse"
@@ -130,7 +130,7 @@ def test_revocation_that_misses_an_unreadable_credential_fails(home, accounts):
 
 async def test_page_names_a_file_that_cannot_be_read(home, accounts):
     home.policies.mkdir()
-    transport = httpx.ASGITransport(make_app(home))
+    transport = httpx.ASGITransport(new_app(home))
     async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1:8080") as client:
         await client.post(f"/link/{accounts.create_link('operator')}")
         with denied("iterdir", home.path):
@@ -219,7 +219,7 @@ def test_links_survive_the_text_after_them(home, tail):
 def test_pages_load_and_name_the_damaged_file(home, accounts):
     headers = {"cookie": f"{COOKIE}-8080={accounts.login_for('ann')}"}
     client = httpx.AsyncClient(
-        transport=httpx.ASGITransport(make_app(home)), base_url="http://127.0.0.1:8080", headers=headers
+        transport=httpx.ASGITransport(new_app(home)), base_url="http://127.0.0.1:8080", headers=headers
     )
     files = {f"/settings/{kind}": home.web / kind / "bob" for kind in ("accounts", "tokens")} | {"/": home.settings}
     for path, file in files.items():
@@ -232,7 +232,7 @@ def test_pages_load_and_name_the_damaged_file(home, accounts):
 
 def test_full_disk_keeps_its_identifier_in_the_api(home):
     client = httpx.AsyncClient(
-        transport=httpx.ASGITransport(make_app(home)),
+        transport=httpx.ASGITransport(new_app(home)),
         base_url="http://127.0.0.1:8080",
         headers={"authorization": "Bearer token"},
     )

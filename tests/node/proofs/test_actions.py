@@ -16,9 +16,9 @@ from node.proofs.export import ExportRequest, export
 from node.proofs.extract import ExtractRequest, extract
 from node.proofs.verify import VerifyRequest, verify
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from pipeline.sealing import writer
 from tests.node.command_line import home, passphrase, recorded, typed
+from tests.node.web.application import new_app
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -64,7 +64,7 @@ async def test_web_ui_shows_the_warnings_of_an_export(
     for call in ("annotations", "desks", "anchors"):
         control.add(call, no_annotations)
     headers = {"authorization": f"Bearer {Accounts(Home(home).web).issue_token('all', frozenset(Scope))}"}
-    transport = httpx.ASGITransport(make_app(Home(home)))
+    transport = httpx.ASGITransport(new_app(Home(home)))
     path = f"/sessions/{recorded}"
     async with (
         trio.open_nursery() as nursery,

@@ -19,9 +19,9 @@ from node.home.data_directory import Home
 from node.home.settings_file import settings_version
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from node.web.auth import RequestRateLimiter
 from node.web.events import NODE_FIELDS
+from tests.node.web.application import new_app
 
 PHRASE = "correct horse"
 ROWS = [{"session": f"{number:064x}", "state": "replicated", "started": 1, "copies": 3} for number in range(5)]
@@ -102,7 +102,7 @@ async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts,
         "annotations": node.annotations,
     }.items():
         control.add(name, call)
-    app = make_app(home)
+    app = new_app(home)
     transport = httpx.ASGITransport(app, raise_app_exceptions=False)
     async with (
         trio.open_nursery() as nursery,

@@ -14,8 +14,8 @@ from node.network_spec.network_file import seal_terms, write_file
 from node.payouts.stages.stage_calls import REVIEW_STAGE, STAGE_PROGRESS
 from node.tron.addresses import format_address
 from node.web.accounts import Accounts
-from node.web.app import make_app
 from tests.node.network_spec.networks import AUTHOR, PAYOUTS, stage, staged
+from tests.node.web.application import new_app
 from tests.node.web.clients import signed_in
 
 pytestmark = pytest.mark.component
@@ -54,7 +54,7 @@ async def author(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Author]
         control.add(name, call)
     await nursery.start(control.serve)
     async with httpx.AsyncClient(
-        transport=httpx.ASGITransport(make_app(home)), base_url="http://127.0.0.1:8080"
+        transport=httpx.ASGITransport(new_app(home)), base_url="http://127.0.0.1:8080"
     ) as client:
         yield Author(client, await signed_in(client, Accounts(home.web)), progress)
 

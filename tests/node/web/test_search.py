@@ -21,9 +21,9 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from node.web.session_pages.descriptions import Description
 from tests.node.search.recordings import GUEST, add_session, event
+from tests.node.web.application import new_app
 from tests.node.web.clients import bearer, csrf_of
 from tests.system.homes import typed_here
 
@@ -39,7 +39,7 @@ async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts
     made = await add_session(home, "one", trail=[event(75, "upload", node=GUEST, name="<b>secret</b> plan.txt")])
     secrets = unlock(home, None)
     await SearchIndexer(home, secrets).run()
-    app = make_app(home)
+    app = new_app(home)
     # A process cannot have one store open for writing and for reading.
     app.app.state.descriptions = SimpleNamespace(of=lambda sessions, **_: dict.fromkeys(sessions, Description()))
     transport = httpx.ASGITransport(app)

@@ -19,9 +19,9 @@ from node.home.data_directory import Home
 from node.sessions.calls import SessionRow
 from node.sessions.read_home import open_for_reading
 from node.web.accounts import Accounts, Scope
-from node.web.app import make_app
 from node.web.session_pages.sessions import PAGE
 from tests.bench.sessions import BEGAN_MS, EVERY_MS, fill
+from tests.node.web.application import new_app
 from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.component
@@ -57,7 +57,7 @@ async def node_with_sessions(path: Path) -> AsyncIterator[httpx.AsyncClient]:
     for name, call in {"annotations": nothing, "anchors": nothing, "desks": nothing, "label": unknown}.items():
         control.add(name, call)
     token = Accounts(home.web).issue_token("all", frozenset(Scope))
-    transport, headers = httpx.ASGITransport(make_app(home)), {"authorization": f"Bearer {token}"}
+    transport, headers = httpx.ASGITransport(new_app(home)), {"authorization": f"Bearer {token}"}
     async with (
         trio.open_nursery() as nursery,
         httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=headers) as client,
