@@ -1,5 +1,6 @@
 """Closing a payout period: nodes with the full chain agree, and a node without it verifies another node's payroll."""
 
+import inspect
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -189,10 +190,20 @@ async def test_interrupted_tron_scan_resumes(tmp_path: Path) -> None:
 
 
 async def test_period_closes_after_any_number_of_unclosed_periods(tmp_path: Path) -> None:
+    """Each earlier period is calculated once and at the same depth of the stack, which therefore cannot overflow."""
     hall = history()
-    hall.slot = 301 * SLOTS
+    hall.slot = 21 * SLOTS
     hall.grant()
-    assert (await calculator_of(hall, tmp_path, epoch=4 * 301).closed(300)).month == 300
+    calculator = calculator_of(hall, tmp_path, epoch=4 * 21)
+    calculate, depths = calculator._calculate, list[int]()
+
+    async def note_depth(*arguments: Any) -> Any:
+        depths.append(len(inspect.stack(0)))
+        return await calculate(*arguments)
+
+    with patch.object(calculator, "_calculate", note_depth):
+        assert (await calculator.closed(20)).month == 20
+    assert depths[1:] == [depths[1]] * 19
 
 
 async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path) -> None:

@@ -86,12 +86,17 @@ async def test_stale_pointer_to_merged_page_does_not_fail_restore(tmp_path):
     secrets = Secrets.generate()
     async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
-            pages, stale = owner.storage.catalog, None
-            for number in range(3):
-                await record(owner, small(str(number)))
-                await wait_until_replicated(owner, number + 1)
-                await until(lambda: len(pages._pages) == 1)
-                stale = stale or pages._pointer(next(iter(pages._pages)))
+            await record(owner, small())
+            await wait_until_replicated(owner, 1)
+            pages = owner.storage.catalog
+            await until(lambda: len(pages._pages) == 1)
+            stale = pages._pointer(*pages._pages)
+            for body in (b"makes a second page", b"makes a third page"):
+                (older,) = pages._pages
+                await owner.opened.store.commit(pages.queue([body]))
+                await until(lambda older=older: older not in pages._pages and len(pages._pages) == 1)
+            (newest,) = pages._pages
+            assert stale.name not in pages._pointer(newest).replaces, "only the page itself names its ancestor"
         async with network.node(secrets) as again:
             await call(again, "restore", all=True)
             reader, survey = again.storage.restoration.reader, again.storage.restoration.survey
