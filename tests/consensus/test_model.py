@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 MODEL = Path(__file__).with_name("voters.pml")
 LONG = pytest.mark.long

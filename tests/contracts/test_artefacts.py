@@ -13,7 +13,7 @@ from tests.contracts.compiler import ENERGY, GAS, GENESIS, PACKAGES, TRON, Targe
 from tests.contracts.energy import energies
 from tests.contracts.gas import measured
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 CODE_BYTES_MAX = 24_576  # EIP-170
 IN_GENESIS = {*ADDRESSES, *(name for replaced in REPLACEMENTS.values() for name in replaced.values())}

@@ -33,7 +33,7 @@ from node.testbed.doubles.memory_store import MemoryStore
 from tests.interop.js import JsNode, JsNodeError, js_node, until
 from tests.node.net.swarms import keys_of
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 NETWORK: Final = Network(bytes(range(32)))
 ROOM: Final = "room"

@@ -20,7 +20,7 @@ from tests.oracle.bytecode import CREATE, CREATE2, INITCODE_BYTES_MAX, creates
 from tests.oracle.eels import ROOTS, Comparison, Disagreement, Oracle, replayed, running
 from tests.vectors.payloads import BEACON_ROOTS, BLOCK_HASHES, BLOCKS, NEWCOMER, TransactionSigner, recorded, slots
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 CONTRACT = Address(b"\xcd" * 20)
 

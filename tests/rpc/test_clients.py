@@ -17,7 +17,7 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.genesis import ADDRESSES, artefact
 from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served, served
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 INSTALLED = Path(__file__).parents[2] / ".venv" / "rpc"
 ANCHORS = "0x" + ADDRESSES["LucidAnchors"].hex()
