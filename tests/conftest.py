@@ -3,7 +3,6 @@
 No test may send a byte off this machine. Hypothesis has no deadlines and tries the same examples in every run.
 """
 
-import functools
 import gc
 import os
 import shutil
@@ -11,12 +10,12 @@ import sys
 from collections.abc import Generator
 from pathlib import Path
 
-import nacl.bindings
 import pytest
 from hypothesis import HealthCheck, settings
 
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
+from tests.derived_keys import remember_derived_keys
 from tests.examples import EXAMPLES
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import DEFAULT, MARKERS, TIERS, is_extended, is_traced
@@ -30,10 +29,7 @@ pytest.register_assert_rewrite(
 GC_THRESHOLDS = (50_000, 10, 10)
 """With the default of 700 allocations, simulated networks and chains spend a twelfth of their time collecting."""
 
-# Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
-# imported after this line.
-nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
-
+remember_derived_keys()
 hold_clock_for_threads()
 if not FUZZING:
     ignore_source_constants()

@@ -7,7 +7,7 @@ a fork cannot imitate, for example one with other limits, namespaces or Python s
 Forks share their hash seed, skip the teardown of their modules, and have one extra child: their own server. Tests that
 depend on any of this, or on start-up, have the marker `real_start`.
 
-The server runs this file, so it may import only the standard library.
+The server runs this file, so it must not import pytest, or anything else that would change a program's behaviour.
 """
 
 import atexit
@@ -216,7 +216,10 @@ def real_starts():
 
 
 def _import_lucid():
+    from tests.derived_keys import remember_derived_keys
+
     gc.disable()
+    remember_derived_keys()
     os.environ["OPENBLAS_NUM_THREADS"] = "1"  # a process that forks must have no other thread
     for package in PACKAGES:
         for path in sorted((ROOT / package).rglob("*.py")):
