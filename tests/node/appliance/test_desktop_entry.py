@@ -8,7 +8,7 @@ import pytest
 from node.appliance.desktop_entry import ENTRY, SHARE_ENTRY, install_entry, remove_entry
 from tests.system.waiting import wait_blocking
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 LAUNCH = "import sys; from gi.repository import Gio; Gio.DesktopAppInfo.new_from_filename(sys.argv[1]).launch()"
 
