@@ -38,12 +38,16 @@ _ALPHABETS = {
 
 
 def _text(alphabet: str) -> str:
-    dice = random.Random(alphabet)
-    return "".join(dice.sample([*alphabet, *dice.choices(alphabet, k=200 - len(alphabet))], 200))
+    """Return each character in random order, and every tenth twice in a row, which must not count as auto-repeat."""
+    characters = sorted(set(alphabet))
+    random.Random(alphabet).shuffle(characters)
+    return "".join(character * (1 if number % 10 else 2) for number, character in enumerate(characters))
 
 
 TEXTS = {layout: _text(alphabet) for layout, alphabet in _ALPHABETS.items()}
-"""A text of 200 characters for each layout, containing its whole alphabet."""
+"""A text for each layout, containing its whole alphabet."""
+MIXED_TEXT = _text("".join(_ALPHABETS.values()))
+"""A text with the alphabets of all layouts."""
 
 
 class Shortcut(NamedTuple):

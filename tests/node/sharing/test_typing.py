@@ -2,6 +2,7 @@
 
 import json
 import socket
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -49,7 +50,7 @@ class OwnerConnection:
     def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         with socket.socket(fileno=socket.dup(fd)) as page:
-            self._page = page
+            self._page, waiting = page, list[Any]()
             self.send(SharingMessageKind.WELCOME, {"watches": False, "network": ""})
             self.allow("keyboard", "mouse")
             self.send(SharingMessageKind.MONITORS, MONITORS)
@@ -57,7 +58,10 @@ class OwnerConnection:
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == SharingMessageKind.INPUT:
                     self.actions += json.loads(content)
-                    play(self._hands, json.loads(content))
+                    waiting += json.loads(content)
+                    if waiting and waiting[-1][0] != "t":  # text is far cheaper in batches, and F9 always follows it
+                        play(self._hands, waiting)
+                        waiting.clear()
                 elif head[0] in {SharingMessageKind.PASTE, SharingMessageKind.ASK}:
                     (self.pasted if head[0] == SharingMessageKind.PASTE else self.asked).append(content.decode())
         return {}
@@ -108,13 +112,19 @@ async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
 
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_text_and_shortcuts_arrive_from_every_guest_keyboard_state(kind: str, tmp_path: Path) -> None:
-    """Each guest state is paired with one owner state. test_x11_input.py sends the same messages in all the others."""
+    """Each guest state is paired with one owner state. test_x11_input.py sends the same messages in all the others.
+
+    Num Lock changes no key of these texts, so half of a text is typed with it and half without.
+    """
+    typed = defaultdict[Setting, str](str)
     async with session(kind, tmp_path) as guest:
         for number, setting in enumerate(SETTINGS):
             owners = SETTINGS[(7 * number + 5 + 12 * BROWSERS.index(kind)) % len(SETTINGS)]
             await guest.keyboard.set(setting)
             await guest.owner.keyboard.set(owners)
-            text, guest.line.actions = TEXTS[setting.active], []
+            whole, guest.line.actions = TEXTS[setting.active], []
+            text = whole[len(whole) // 2 :] if setting.num_lock else whole[: len(whole) // 2]
+            typed[setting._replace(num_lock=False)] += text
             assert await guest.types(text) == text, (setting, owners)
             assert "".join(action[1] for action in guest.line.actions if action[0] == "t") == text
             guest.line.actions = []
@@ -122,6 +132,7 @@ async def test_text_and_shortcuts_arrive_from_every_guest_keyboard_state(kind: s
             assert arrived == [shortcut.arrives for shortcut in SHORTCUTS], (setting, owners)
             assert [action for action in guest.line.actions if action[0] != "m"][:-1] == KEYS
             assert guest.owner.keyboard.xkb.state() == owners.state
+    assert typed == {setting: TEXTS[setting.active] for setting in SETTINGS if not setting.num_lock}
 
 
 async def check_special_keys(guest: Session) -> None:

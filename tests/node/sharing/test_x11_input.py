@@ -17,10 +17,10 @@ from tests.injecting import CLICK, KEYS, RARE, Desktop, desktop, during_halt, se
 from tests.keyboards import (
     ALT,
     CTRL,
+    MIXED_TEXT,
     SETTINGS,
     SHIFT,
     SHORTCUTS,
-    TEXTS,
     Keyboard,
     Setting,
     names_of,
@@ -38,8 +38,7 @@ async def test_text_and_shortcuts_arrive_in_every_owner_keyboard_state(tmp_path:
     async with desktop(tmp_path) as owner:
         for setting in SETTINGS:
             await owner.keyboard.set(setting)
-            for text in TEXTS.values():
-                assert text_of(await owner.received(["t", text])) == text, setting
+            assert text_of(await owner.received(["t", MIXED_TEXT])) == MIXED_TEXT, setting
             assert names_of(await owner.received(*KEYS)) == [shortcut.arrives for shortcut in SHORTCUTS], setting
             assert (owner.keyboard.xkb.state(), owner.keyboard.down()) == (setting.state, []), setting
 
@@ -149,12 +148,11 @@ async def test_busy_browser_receives_every_character(
         await window.page.show(page)
         await window.click("textarea")
         await window.until("document.hasFocus() && document.activeElement.matches('textarea')")
-        hands, keyboard, text = (
-            X11InputInjector(window.display),
-            Keyboard(window.display),
-            TEXTS["de"] + RARE + TEXTS["ru"],
-        )
+        hands, keyboard = X11InputInjector(window.display), Keyboard(window.display)
         await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
+        slots = 2 * len(keyboard.xkb.keymap().unused)
+        text = RARE[-2 * slots - 1 :] + MIXED_TEXT
+        assert len(set(text) & set(RARE)) > 2 * slots, "every spare key changes its meaning twice"
         # A browser that is stopped while it still fetches the new layout would miss the next change of the keymap.
         await send(hands, ["t", "go"])
         await window.until("document.activeElement.value === 'go'")
