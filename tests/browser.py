@@ -6,6 +6,7 @@ headless except in `tests.windowed`.
 
 import base64
 import json
+import shutil
 import tempfile
 import urllib.error
 import urllib.request
@@ -82,6 +83,7 @@ _FIREFOX_OFFLINE: Final = {
     "network.connectivity-service.enabled": False,
     "datareporting.policy.dataSubmissionEnabled": False,
 }
+_FIREFOX_CACHES: Final = Path(__file__).parents[1] / ".run" / "firefox"
 _FIREFOX_LEAN: Final = {
     # Features of the browser that no page can observe, and that cost CPU time at every start.
     "dom.ipc.processPrelaunch.enabled": False,
@@ -96,6 +98,8 @@ _FIREFOX_LEAN: Final = {
     "extensions.webcompat.enabled": False,
     "app.normandy.enabled": False,
     "toolkit.telemetry.unified": False,
+    "ui.caretBlinkTime": 0,
+    "ui.prefersReducedMotion": 1,  # no spinner in the tab; a page could observe this one, but none of Lucid's does
 }
 
 
@@ -363,13 +367,16 @@ def _webkit() -> tuple[list[str], dict[str, Any]]:
     }
 
 
-def _chromium(downloads: Path) -> tuple[list[str], dict[str, Any]]:
+def _chromium(downloads: Path, *, has_toolbar: bool) -> tuple[list[str], dict[str, Any]]:
     options = {
         "prefs": {"download.default_directory": str(downloads)},
         "args": [
             "--no-sandbox",
             "--disable-gpu",
             "--window-size=1200,900",
+            "--animation-duration-scale=0",  # of the browser's own controls
+            "--wm-window-animations-disabled",
+            *([] if has_toolbar else ["--app=data:,"]),
             *CHROMIUM_OFFLINE,
         ],
     }
@@ -383,14 +390,19 @@ async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterat
         async with firefox(settings=firefox_downloads(downloads)) as made:
             yield made
         return
-    async with virtual_display(*SIZE) as display, driven(kind, display, downloads) as made:
+    async with virtual_display(*SIZE) as display, driven(kind, display, downloads, has_toolbar=False) as made:
         yield made
 
 
 @asynccontextmanager
-async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIterator[Browser]:
-    """Run WebKit or Chromium in a window on the given display."""
-    driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute())
+async def driven(
+    kind: str, display: str, downloads: Path = Path(), *, has_toolbar: bool = True
+) -> AsyncIterator[Browser]:
+    """Run WebKit or Chromium in a window on the given display.
+
+    Drawing Chromium's toolbar and tabs takes as much CPU time as loading a page, and more if the server is slow.
+    """
+    driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute(), has_toolbar=has_toolbar)
     port = free_port()
     settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": display}.items()]
     async with child(["env", *settings, *driver, f"--port={port}"]):
@@ -404,23 +416,57 @@ async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIter
 
 
 @asynccontextmanager
+async def _firefox_session(
+    profile: Path, display: str = "", *, exits_by_itself: bool = False
+) -> AsyncIterator[Firefox]:
+    path = profile / "WebDriverBiDiServer.json"
+    program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
+    command = [*program, "--no-remote", "--profile", str(profile), "--remote-debugging-port", "0"]
+    async with child([*command, "about:blank"]) as process:
+        await awaited("Firefox", lambda: path.exists() and path.read_text().endswith("}"), START_S)
+        port = json.loads(path.read_text())["ws_port"]
+        async with websocket(f"ws://127.0.0.1:{port}/session") as way:
+            made = Firefox(way)
+            await made.open({})
+            try:
+                yield made
+            finally:
+                with trio.CancelScope(shield=True), trio.move_on_after(10):
+                    await made.close()
+        if exits_by_itself:
+            with within(lambda: "Firefox has not exited"):
+                await process.wait()
+
+
+async def _firefox_startup_cache() -> Path:
+    """Return the part of a profile in which Firefox keeps its own compiled scripts. It is made once for each build.
+
+    It saves a quarter of the CPU time of a start, and holds no preferences and nothing of any page.
+    """
+    build = await trio.Path(shutil.which("firefox-esr") or "firefox-esr").stat()
+    cache = _FIREFOX_CACHES / f"{build.st_size}-{build.st_mtime_ns}"
+    if not cache.exists():
+        with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as name:
+            write_firefox_profile(profile := Path(name))
+            async with _firefox_session(profile, exits_by_itself=True):  # it writes the rest of the cache on exit
+                await awaited("script cache of Firefox", (profile / "startupCache" / "scriptCache.bin").exists)
+            draft = _FIREFOX_CACHES / profile.name
+            shutil.copytree(profile / "startupCache", draft / "startupCache")
+            shutil.copy(profile / "compatibility.ini", draft)  # without it, Firefox discards the cache
+        try:
+            draft.rename(cache)
+        except OSError:  # another worker was faster
+            shutil.rmtree(draft)
+    return cache
+
+
+@asynccontextmanager
 async def firefox(display: str = "", settings: Mapping[str, object] | None = None) -> AsyncIterator[Browser]:
     """Run Firefox with these preferences in a window on the given display, or headless."""
     with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as profile:
+        shutil.copytree(await _firefox_startup_cache(), profile, dirs_exist_ok=True)
         write_firefox_profile(Path(profile), settings)
-        path = Path(profile) / "WebDriverBiDiServer.json"
-        program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
-        command = [*program, "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]
-        async with child([*command, "about:blank"]):
-            await awaited("Firefox", lambda: path.exists() and path.read_text().endswith("}"), START_S)
-            port = json.loads(path.read_text())["ws_port"]
-            async with websocket(f"ws://127.0.0.1:{port}/session") as way:
-                made = Firefox(way)
-                await made.open({})
-                if not display:
-                    await made.resize(*SIZE)
-                try:
-                    yield made
-                finally:
-                    with trio.CancelScope(shield=True), trio.move_on_after(10):
-                        await made.close()
+        async with _firefox_session(Path(profile), display) as made:
+            if not display:
+                await made.resize(*SIZE)
+            yield made

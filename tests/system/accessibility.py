@@ -7,7 +7,9 @@ from tests.interop.js import PROGRAM
 from tests.system.waiting import awaited
 
 AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
-AXE_VIOLATIONS = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
+AXE_VIOLATIONS = """return axe.run({resultTypes: ['violations']})
+  .then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"""
+"""Runs every rule. `resultTypes` only spares axe the description of each element that passes."""
 
 
 async def check_page(tab: Browser, words: str) -> None:

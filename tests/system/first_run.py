@@ -7,7 +7,7 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -38,10 +38,13 @@ async def launched(home: Home, tab: Browser, folder: Path, display: str = ":4321
     program = folder / "browser"
     program.write_text(f'#!/bin/sh\nprintf %s "$*" > {handed}.new && mv {handed}.new {handed}\n')
     program.chmod(0o755)
-    desktop = ["-u", "LUCID_PASSPHRASE_FILE", f"BROWSER={program}", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
+    desktop = [f"BROWSER={program}", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
     desktop.append(f"XDG_CONFIG_HOME={folder}/config")  # setting up backups adds an autostart entry
     command = ["env", *desktop, sys.executable, "-m", "node", "--home", str(home.path), "open"]
-    async with child(command, stderr=2) as launcher:
+    async with AsyncExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patch:  # the fork server would not start a command behind `env -u`
+            patch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
+            launcher = await stack.enter_async_context(child(command, stderr=2))
         await awaited("browser", handed.exists)
         page = Path(urlsplit(handed.read_text()).path)
         assert handed.read_text() == (folder / "lucid" / "open.html").as_uri(), "the command line has no secret"

@@ -27,7 +27,7 @@ from tests.system.homes import Homes, typed
 pytestmark = pytest.mark.system
 
 LABEL = "<img src=x onerror=alert(1)>"
-AXE_COLOURS = AXE_VIOLATIONS.replace("run()", "run({runOnly: ['color-contrast', 'link-in-text-block']})")
+AXE_COLOURS = AXE_VIOLATIONS.replace("run({", "run({runOnly: ['color-contrast', 'link-in-text-block'], ")
 """Only the rules whose result depends on the colour scheme."""
 LOADED_MAX = 12, 150_000
 """The limits on requests and bytes for an uncached page, because both are slow over Tor."""
