@@ -9,17 +9,20 @@ import shutil
 import signal
 import sys
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, chdir
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import STDOUT
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from pipeline.child import child
+from pipeline.programs import python_command
 from pipeline.sources.desktop import virtual_display
+from tests.fork_server import START_UP_VARIABLES
 from tests.pipeline.speaker import sound_server
 from tests.system.gaps import without_busy_gaps
 from tests.system.homes import Homes, poll_until
@@ -36,6 +39,11 @@ JOIN: Final = f"{INIT} --network club.network"
 RECORD_SCREEN: Final = "lucid-node record --duration 1s"
 CREATE: Final = "lucid-node network create club --mode sandbox --out club.network --replicas-gb 1"
 RUN: Final = "lucid-node run"
+
+MODULES: Final = {"lucid-node": "node", "lucid-netsim": "netsim"}
+PLAIN: Final = re.compile(r"(?:(echo '[^']*') \| )?(lucid-(?:node|netsim) [^|&;<>`(]*)")
+"""A command that needs a shell only for its words and for text on its input. The fork server can start it."""
+LANGUAGE_VARIABLES: Final = ("LANG", "LANGUAGE", "LC_ALL", "LC_MESSAGES")
 
 FOREGROUND: Final = {"run": r"lucid-node web link", "share": r"`help`", "connect": r"http://127\.0\.0\.1"}
 """The commands that run until they are stopped, each with a pattern for the line that ends its start-up."""
@@ -93,6 +101,16 @@ PREREQUISITES: Final = {
 }
 
 
+def start_up_variables() -> dict[str, str]:
+    """Return the variables that a program must share with the fork server, except a language other than English."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if os.fsencode(name).startswith(START_UP_VARIABLES)
+        and (name not in LANGUAGE_VARIABLES or value.startswith(("C", "en")))
+    }
+
+
 class Terminal:
     """A shell for the users of one guide. They share a working directory, which stands in for sending files."""
 
@@ -102,14 +120,12 @@ class Terminal:
         self._web_address = WEB_ADDRESS
         programs = directory / "bin"
         programs.mkdir()
-        for name, module in (("lucid-node", "node"), ("lucid-netsim", "netsim")):
+        for name, module in MODULES.items():
             (programs / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" -P -m {module} "$@"\n')
             (programs / name).chmod(0o755)
         (directory / "passphrase").write_text("correct horse battery\n")
-        self.environment = {
+        self.environment = start_up_variables() | {
             "PATH": f"{programs}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT),
-            "PYTHONUNBUFFERED": "1",
             "LUCID_PASSPHRASE_FILE": str(directory / "passphrase"),
             "TZ": "UTC",
         }
@@ -137,26 +153,44 @@ class Terminal:
         return without_busy_gaps(output.replace(self._web_address, WEB_ADDRESS))
 
     async def _finish(self, text: str, environment: dict[str, str]) -> str:
-        with within(lambda: f"`{text}` has not ended"):
+        if not (plain := PLAIN.fullmatch(text)):
+            return await self._shell(text, environment)
+        given = await self._shell(plain[1], environment) if plain[1] else ""
+        return await self._output(await self._expand(plain[2], environment), environment, given)
+
+    async def _expand(self, text: str, environment: dict[str, str]) -> list[str]:
+        """Return the command line that the shell would run for one of Lucid's programs."""
+        program, *words = (await self._shell(f"printf '%s\\0' {text}", environment)).split("\0")[:-1]
+        return python_command(MODULES[program], *words)
+
+    async def _shell(self, text: str, environment: dict[str, str]) -> str:
+        return await self._output(["bash", "-euo", "pipefail", "-c", text], environment)
+
+    async def _output(self, command: list[str], environment: dict[str, str], given: str = "") -> str:
+        with within(lambda: f"{command} has not ended"):
             done = await trio.run_process(
-                ["bash", "-euo", "pipefail", "-c", text],
+                command,
+                stdin=given.encode(),
                 cwd=self._directory,
                 env=environment,
                 capture_stdout=True,
                 stderr=STDOUT,
                 check=False,
             )
-        assert done.returncode == 0, f"{text}\n{done.stdout.decode()[-2000:]}"
+        assert done.returncode == 0, f"{command}\n{done.stdout.decode()[-2000:]}"
         return done.stdout.decode()
 
     async def _start(self, text: str, environment: dict[str, str], ready: str) -> str:
         log = self._directory / f"{Path(environment['HOME']).name}-{text.split()[1]}.log"
-        settings = [f"{name}={value}" for name, value in environment.items()]
-        command = ["env", "-i", "-C", str(self._directory), *settings, "bash", "-uc", f"exec >{log}; exec {text}"]
+        command = await self._expand(text, environment)
         errors = log.with_suffix(".errors")
-        log.touch()
-        with errors.open("wb") as file:
-            running = child(command, stderr=file.fileno(), ending=signal.SIGTERM)
+        with (
+            log.open("wb") as out,
+            errors.open("wb") as file,
+            chdir(self._directory),
+            patch.dict(os.environ, environment, clear=True),
+        ):
+            running = child(command, stdout=out.fileno(), stderr=file.fileno(), ending=signal.SIGTERM)
             await self._stack.enter_async_context(running)
         with within(lambda: f"`{text}` has not started: {log.read_text()}{errors.read_text()[-2000:]}"):
             while not (match := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
