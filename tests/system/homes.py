@@ -4,7 +4,7 @@ import json
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from node.testbed.cli_runner import command
 from node.testbed.devnet import Devnet
 from node.tor.control import open_control
 from pipeline.child import Child, child
+from tests.fork_server import real_starts
 from tests.reservations import free_port
 from tests.system.enclosed import enclosed
 from tests.system.waiting import within
@@ -25,6 +26,9 @@ from tests.system.waiting import within
 Reply = dict[str, Any]
 TOGETHER_S = 240
 """The deadline for things that nodes do together, some of which take many epochs."""
+QUICK_POLL_S, SLOW_POLL_S = 0.1, 0.3
+"""The pauses of a wait. Ten status calls a second cost a quarter as much as following a chain with slots of 1 s."""
+QUICK_POLLS = 20
 
 
 class Homes:
@@ -78,10 +82,15 @@ class Homes:
 
     @asynccontextmanager
     async def daemon(
-        self, number: int, before: Sequence[str] = (), shared: Sequence[tuple[str, int]] | None = None
+        self,
+        number: int,
+        before: Sequence[str] = (),
+        shared: Sequence[tuple[str, int]] | None = None,
+        *,
+        is_forked: bool = True,
     ) -> AsyncIterator[Child]:
         """Run a daemon, prefixed by the command `before`. With `shared`, run it in a namespace that reaches only those
-        ports.
+        ports. Without `is_forked`, it and its workers start as under the marker `real_start`.
         """
         with (self.path(number) / "log").open("ab") as log:
             whole = [*before, *self.command(number)]
@@ -89,12 +98,18 @@ class Homes:
                 async with enclosed(whole, shared, log.fileno()) as running:
                     yield running
             else:
-                async with child(whole, stderr=log.fileno(), ending=signal.SIGTERM) as running:
+                async with AsyncExitStack() as stack:
+                    with nullcontext() if is_forked else real_starts():
+                        starting = child(whole, stderr=log.fileno(), ending=signal.SIGTERM)
+                        running = await stack.enter_async_context(starting)
                     yield running
 
     async def until(self, number: int, holds: Callable[[Reply], bool]) -> list[Reply]:
-        """Poll a daemon's status until it meets the condition, and return all distinct responses."""
-        return await poll_until(self.path(number), holds, seconds=self._patience_s)
+        """Poll a daemon's status until it meets the condition, and return all distinct responses.
+
+        The states of a tor that restarts are brief.
+        """
+        return await poll_until(self.path(number), holds, seconds=self._patience_s, is_brief=bool(self.torrc))
 
     async def met(self, numbers: Sequence[int]) -> None:
         """Wait until these nodes are all connected to each other."""
@@ -109,10 +124,18 @@ class Homes:
 
 
 async def poll_until(
-    home: Path, holds: Callable[[Reply], bool], call: str = "status", seconds: float = TOGETHER_S
+    home: Path,
+    holds: Callable[[Reply], bool],
+    call: str = "status",
+    seconds: float = TOGETHER_S,
+    *,
+    is_brief: bool = False,
 ) -> list[Reply]:
-    """Repeat a daemon call until its response meets the condition, and return all distinct responses."""
-    responses = list[Reply]()
+    """Repeat a daemon call until its response meets the condition, and return all distinct responses.
+
+    A long wait asks less often, unless `is_brief` says that a state of interest may last less than a second.
+    """
+    responses, polls = list[Reply](), 0
 
     def describe() -> str:
         log = (home / "log").read_text().splitlines()[-20:] if (home / "log").exists() else []
@@ -120,11 +143,23 @@ async def poll_until(
 
     with within(describe, seconds):
         while not responses or not holds(responses[-1]):
+            if polls >= QUICK_POLLS and not is_brief:
+                await trio.sleep(SLOW_POLL_S - QUICK_POLL_S)
+            polls += 1
             with suppress(NoDaemonError, CommandError):
                 reply = await trio.to_thread.run_sync(ask, home, call)
                 responses += [reply] if not responses or reply != responses[-1] else []
-            await trio.sleep(0.1)
+            await trio.sleep(QUICK_POLL_S)
     return responses
+
+
+async def verified_as_final(home: Path, session: str) -> Reply:
+    """Wait until `verify` finds a session's anchors final, and return its result. The daemon is cheaper to ask."""
+    await poll_until(home, lambda reply: reply["sessions"].get(session, {}).get("state") == "final", "anchors")
+    with within(lambda: "the session's anchors are not final for `verify`"):
+        while (verdict := await typed(home, "verify", session))["anchored"] != "final":
+            await trio.sleep(0.5)
+    return verdict
 
 
 def typed_here(home: Path, *words: str) -> None:

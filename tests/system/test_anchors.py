@@ -14,8 +14,8 @@ from web3 import HTTPProvider, Web3
 from pipeline.proofs.archive import entries
 from pipeline.sources.desktop import virtual_display
 from tests.reservations import free_port
-from tests.system.homes import Homes, Reply, poll_until, typed
-from tests.system.waiting import awaited, within
+from tests.system.homes import Homes, Reply, poll_until, typed, verified_as_final
+from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -47,10 +47,8 @@ async def test_excerpt_has_the_anchors_of_its_session() -> None:
         home, auditor, excerpt, phrase = homes.path(0), Path(name, "auditor"), f"{name}/part.tar", f"{name}/phrase"
         await trio.Path(phrase).write_text("correct horse battery staple")
         async with homes.daemon(0), virtual_display(320, 240) as display:
-            await typed(home, "record", "--display", display, "--duration", "2s")
-            with within(lambda: "the session's anchors are not final for `verify`"):
-                while (whole := await typed(home, "verify", "last"))["anchored"] != "final":
-                    await trio.sleep(0.5)
+            made = await typed(home, "record", "--display", display, "--duration", "2s")
+            whole = await verified_as_final(home, made["session"])
             export = ("export", "last", "--include", "0:00-end", "--playable-passphrase-file", phrase)
             await typed(home, *export, "--anchored", "--out", excerpt)
         verify = ("verify", excerpt, "--excerpt", "--passphrase-file", phrase)
@@ -64,7 +62,6 @@ async def test_excerpt_has_the_anchors_of_its_session() -> None:
         assert (await typed(auditor, *verify))["anchored"] == "unchecked"
 
 
-@pytest.mark.real_start
 async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None:
     """Epochs last 3 s. Node 0 is the fallback proposer, and node 1 records."""
     with tempfile.TemporaryDirectory(prefix="an") as name:
@@ -75,7 +72,7 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
         rpc = f"127.0.0.1:{free_port()}"
         homes.set(1, f'[network]\nrpc = "{rpc}"\n')
         async with homes.daemon(0):
-            async with homes.daemon(1) as running:
+            async with homes.daemon(1, is_forked=False) as running:  # its worker must die with it
                 await homes.met([0, 1])
                 await anchors(home, lambda reply: int(reply["wei"] or 0) > 0)
                 made = await typed(home, "record", "--input", str(source))
@@ -97,9 +94,7 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
                 assert opened <= final["sessions"][session]["closed"]["block"]
 
                 bundle, network = folder / "bundle.tar", folder / "network"
-                with within(lambda: "the session's anchors are not final for `verify`"):
-                    while (await typed(home, "verify", session))["anchored"] != "final":
-                        await trio.sleep(0.5)
+                await verified_as_final(home, session)
                 await typed(home, "export", session, "--out", str(bundle), "--with-chunks", "--anchored")
                 web3 = Web3(HTTPProvider(f"http://{rpc}"))
                 head = await trio.to_thread.run_sync(web3.eth.get_block, "finalized")
@@ -111,10 +106,7 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
             shutil.rmtree(home / "store")  # records are rebuilt from `redo`, the anchor calls only from the chain
             shutil.rmtree(home / "chain")
             async with homes.daemon(1):
-                await anchors(home, lambda reply: reply["sessions"].get(session, {}).get("state") == "final")
-                with within(lambda: "the anchors that were found are not final for `verify`"):
-                    while (await typed(home, "verify", session))["anchored"] != "final":
-                        await trio.sleep(0.5)
+                await verified_as_final(home, session)
 
         shutil.copyfile(home / "network", network)
         auditor = folder / "auditor"

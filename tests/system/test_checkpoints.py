@@ -14,7 +14,7 @@ from node.sessions.storage.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
 from tests.system.homes import Homes, Reply, poll_until, typed
-from tests.system.waiting import awaited
+from tests.system.waiting import COMMAND_POLL_S, awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -61,7 +61,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
                 tried.append(answer(done))
                 return done.returncode == 0
 
-            await awaited("checkpoint", saves)
+            await awaited("checkpoint", saves, pause_s=COMMAND_POLL_S)
             saved = tried[-1]
             assert saved["hour"] >= 6
             assert saved["bytes"] == file.stat().st_size
@@ -82,7 +82,9 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             shutil.rmtree(homes.path(2) / "chain")
             async with homes.daemon(2):  # the next checkpoint is after its session, whose blocks it fetches again
                 await awaited(
-                    "proof", lambda: lucid(homes.path(2), "verify", own, "--require", "final").returncode == 0
+                    "proof",
+                    lambda: lucid(homes.path(2), "verify", own, "--require", "final").returncode == 0,
+                    pause_s=COMMAND_POLL_S,
                 )
             assert (homes.path(2) / "log").read_text().count("checkpoint.installed") == 2
 

@@ -11,6 +11,8 @@ import trio
 PATIENCE_S = 120
 """The deadline for a single event, long enough for a busy machine."""
 POLL_S = 0.05
+COMMAND_POLL_S = 1.0
+"""The pause between checks that each start a command, and would otherwise keep a core busy."""
 
 
 @contextmanager
@@ -22,7 +24,9 @@ def within(describe: Callable[[], str], seconds: float = PATIENCE_S) -> Iterator
         raise AssertionError(f"after {seconds:g} s: {describe()}")
 
 
-async def awaited(what: str, holds: Callable[[], object], seconds: float = PATIENCE_S) -> Any:
+async def awaited(
+    what: str, holds: Callable[[], object], seconds: float = PATIENCE_S, *, pause_s: float = POLL_S
+) -> Any:
     """Poll a function, which may be async, and return its first true result."""
     with within(lambda: f"still no {what}", seconds):
         while True:
@@ -31,7 +35,7 @@ async def awaited(what: str, holds: Callable[[], object], seconds: float = PATIE
                 result = await result
             if result:
                 return result
-            await trio.sleep(POLL_S)
+            await trio.sleep(pause_s)
 
 
 def wait_blocking(
