@@ -20,6 +20,7 @@ import trio
 
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.testcard import read_clock
+from tests.fork_server import real_starts
 from tests.system.cards import card
 
 WIDTH, HEIGHT = 640, 360
@@ -75,9 +76,9 @@ def last_clock(video: Path, width: int = WIDTH, height: int = HEIGHT) -> int | N
 
 def _run_round(home: Path, display: str, delay: float, number: int, folder: Path, outcome: Outcome) -> None:
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--display", display]
-    recorder = subprocess.Popen(
-        command + (["--chunk-bytes", SMALL] if number % 2 else []), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-    )
+    command += ["--chunk-bytes", SMALL] if number % 2 else []
+    with real_starts():  # a kill may hit its start-up, and its children must die with it
+        recorder = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     while number % 4 and recorder.poll() is None and not list(home.glob("journals/*/0-*.journal")):
         time.sleep(0.01)  # only every fourth round may be killed before it records, even on a busy machine
     try:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import trio
 
+from tests.fork_server import real_starts
 from tests.system.waiting import within
 
 
@@ -35,12 +36,15 @@ class Terminal:
 
 @asynccontextmanager
 async def started(home: Path, *words: str, how: str = "terminal") -> AsyncIterator[Terminal]:
-    """Run a command on its controlling terminal, on one that sends no SIGHUP, with SIGHUP ignored, or into a pipe."""
+    """Run a command on its controlling terminal, on one that sends no SIGHUP, with SIGHUP ignored, or into a pipe.
+
+    It is never a fork, because its signal settings are the subject.
+    """
     ours, theirs = os.pipe() if how == "pipe" else pty.openpty()
     prefix = ["env", "--default-signal=HUP,QUIT", *(["--ignore-signal=HUP"] if how == "nohup" else [])]
     prefix += ["setsid", "--ctty"] if how in {"terminal", "nohup"} else []
     command = [*prefix, sys.executable, "-m", "node", "--home", str(home), *words]
-    with open(os.devnull, "rb") as nothing:
+    with open(os.devnull, "rb") as nothing, real_starts():
         stdin = nothing.fileno() if how == "pipe" else theirs
         process = await trio.lowlevel.open_process(command, stdin=stdin, stdout=theirs, stderr=theirs)
     os.close(theirs)

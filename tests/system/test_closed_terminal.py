@@ -13,7 +13,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed, typed_here
 from tests.system.terminals import started
 
-pytestmark = [pytest.mark.system, pytest.mark.real_start]
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import pytest
 
 from tests.system.crash import PROMISE_MS, crash_rounds
 
-pytestmark = [pytest.mark.system, pytest.mark.real_start]
+pytestmark = pytest.mark.system
 
 
 async def test_killed_recorder_leaves_valid_session() -> None:

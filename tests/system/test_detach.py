@@ -11,13 +11,14 @@ import trio
 
 from node.home.data_directory import Home
 from pipeline.sources.desktop import virtual_display
+from tests.fork_server import real_starts
 from tests.system.homes import command, typed
 from tests.system.links import folder, unused_home
 from tests.system.terminals import Terminal
 from tests.system.waiting import within
 
 __all__ = ["folder"]
-pytestmark = [pytest.mark.system, pytest.mark.real_start]
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ async def owner(folder, private_tor):
 
 async def test_detached_share_prints_its_link_and_is_controlled_by_shares(owner):
     async def detach(*words):
-        with within(lambda: "a detached process still holds the caller's output"):
+        with within(lambda: "a detached process still holds the caller's output"), real_starts():
             done = await trio.run_process(
                 command(owner, ("share", "--detach", "--duration", "5m", *words)),
                 capture_stdout=True,

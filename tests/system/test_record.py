@@ -17,6 +17,7 @@ import pytest
 import trio
 
 from pipeline.sources.desktop import virtual_display
+from tests.fork_server import real_starts
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, WIDTH, answer, last_clock, lucid
 from tests.system.gaps import BUSY_REASON
@@ -38,7 +39,8 @@ async def display() -> AsyncIterator[str]:
 
 def _record(home: Path, display: str, *words: str) -> "subprocess.Popen[str]":
     command = [sys.executable, "-m", "node", "--home", str(home), "--json", "record", "--display", display, *words]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    with real_starts():  # the tests signal it and list its children
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def _chunks(home: Path) -> int:
@@ -62,7 +64,6 @@ async def _wait_for_exit(recorder: "subprocess.Popen[str]") -> tuple[int, dict[s
     return recorder.returncode, json.loads(out.splitlines()[-1]), err
 
 
-@pytest.mark.real_start
 async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, display: str) -> None:
     began = time.time_ns() // 1_000_000
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
@@ -96,7 +97,6 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
     assert (kinds[0], kinds[-1]) == ("start", "end")
 
 
-@pytest.mark.real_start
 async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, display: str) -> None:
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
         await awaited("chunk", lambda: _chunks(home) >= 1)
@@ -197,7 +197,6 @@ def _is_stopped(recorder: "subprocess.Popen[str]") -> bool:
     return Path(f"/proc/{recorder.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
-@pytest.mark.real_start
 async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, display: str) -> None:
     assert "nothing is being recorded" in lucid(home, "pause").stderr
     with _record(home, display) as recorder:
@@ -247,7 +246,6 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         assert gap["t"] <= left <= back <= gap["until"]
 
 
-@pytest.mark.real_start
 async def test_recorder_killed_while_paused_keeps_recorded_data(home: Path, display: str) -> None:
     with _record(home, display) as recorder:
         await awaited("picture", lambda: list(home.rglob("0-*.journal")))
