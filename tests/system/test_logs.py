@@ -53,12 +53,12 @@ async def test_log_contains_no_secrets(folder: Path, form: str, torrc: str, no_n
     home, log = folder / "home", folder / "log"
     (folder / "phrase").write_text(PHRASE + "\n")
     (folder / "input").write_text(TITLE * 1000)
-    await typed(folder, "init")
+    at = "--passphrase-file", str(folder / "phrase")
+    homes.typed_here(home, "init", *at)
     address = f"/onion3/{onion_of(bytes(32))}:4001"
-    await typed(
-        folder, "network", "create", "trial", "--mode", "devnet", "--bootstrap", address, "--out", folder / "net"
-    )
-    await typed(folder, "network", "join", folder / "net")
+    net = str(folder / "net")
+    homes.typed_here(home, "network", "create", "trial", "--mode", "devnet", "--bootstrap", address, "--out", net, *at)
+    homes.typed_here(home, "network", "join", net, *at)
     (home / "torrc").write_text(no_network + torrc)
     command = [
         sys.executable,

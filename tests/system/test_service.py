@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,8 +16,11 @@ import pytest
 
 from node.appliance.firewall import rules
 from node.appliance.unit import NAME, Reach
+from node.control.client import ask
+from node.exits import CommandError
 from node.tor.onion import onion_of
 from tests.system.booted import USER, SystemdContainer, booted
+from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.system
 
@@ -53,13 +57,17 @@ def torrc(machine: SystemdContainer) -> Iterator[str]:
 @pytest.fixture(scope="module")
 def home(machine: SystemdContainer, torrc: str) -> Path:
     """A user's data directory with an encrypted vault, joined to its own network over Tor."""
-    at = ("--home", HOME, "--passphrase-file", "/run/phrase")
     for file in (Path("/run/phrase"), Path(f"/home/{USER}/phrase")):
         _write(machine, file, PHRASE + "\n")
-    machine.lucid("init", *at)
     onion = f"/onion3/{onion_of(bytes(32))}:4001"
-    machine.lucid("network", "create", "trial", "--mode", "devnet", "--bootstrap", onion, "--out", "/run/t", *at)
-    machine.lucid("network", "join", "/run/t", *at)
+    with tempfile.TemporaryDirectory() as folder:  # a command in the container would import Lucid anew
+        made, network, at = Path(folder, "home"), f"{folder}/network", ("--passphrase-file", f"{folder}/phrase")
+        Path(folder, "phrase").write_text(PHRASE + "\n")
+        typed_here(made, "init", *at)
+        typed_here(made, "network", "create", "trial", "--mode", "devnet", "--bootstrap", onion, "--out", network, *at)
+        typed_here(made, "network", "join", network, *at)
+        machine.run("mkdir", HOME.parent)
+        machine.run("cp", "-a", made, HOME)
     _write(machine, HOME / "torrc", torrc)
     machine.run("chown", "-R", f"{USER}:{USER}", f"/home/{USER}")
     return HOME
@@ -89,6 +97,15 @@ def _status(machine: SystemdContainer, home: Path) -> dict[str, Any]:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     status: dict[str, Any] = json.loads(done.stdout.splitlines()[-1]) if done.returncode == 0 else {}
     return status
+
+
+def _tor_state(machine: SystemdContainer, home: Path) -> str | None:
+    """Ask the daemon from outside the container, which needs no new process. Return None if it does not respond."""
+    try:
+        state: str | None = (ask(Path(f"/proc/{machine.pid}/root{home}"), "status")["tor"] or {}).get("state")
+    except CommandError:
+        return None
+    return state
 
 
 def _active(machine: SystemdContainer) -> bool:
@@ -121,10 +138,11 @@ def confined(machine: SystemdContainer, home: Path, request: pytest.FixtureReque
 
 def _is_up(machine: SystemdContainer, home: Path) -> bool:
     """Return whether the onion service is published. While bootstrapping, make every tor retry missing descriptors."""
-    state = (_status(machine, home).get("tor") or {}).get("state")
+    state = _tor_state(machine, home)
     if state == "bootstrapping":
         machine.run("sh", "-c", "kill -HUP $(pidof tor)")  # every tor in the container: relays and clients
-    return bool(state == "up")
+        time.sleep(1)  # each signal makes them reload their settings
+    return state == "up"
 
 
 def test_node_with_own_tor_runs_in_sandboxed_unit(machine: SystemdContainer, confined: Path) -> None:
