@@ -3,7 +3,6 @@
 import json
 import os
 from collections.abc import Callable
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +15,7 @@ Typed = Callable[..., tuple[int, dict[str, Any], str]]
 
 @pytest.fixture
 def passphrase(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A passphrase file. New vaults get a cheap key derivation; the system tests use the real one."""
-    for copies_the_cost in ("pairing", "passphrases", "reconnect_phrase"):
-        import_module(f"node.wallet.{copies_the_cost}")
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
+    """A passphrase file."""
     file = tmp_path / "passphrase"
     file.write_text("correct horse battery staple\n")
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)

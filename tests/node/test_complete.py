@@ -144,9 +144,8 @@ def test_export_without_voting_keys_is_written_but_exits_1(
 
 
 def test_import_keeps_voting_keys_missing_from_export(
-    typed: Typed, home: Path, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    typed: Typed, home: Path, passphrase: Path, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     opens = ("--passphrase-file", passphrase)
     typed("keys", "export", "--out", tmp_path / "whole", *opens)
     (tmp_path / "old").write_bytes(seal_vault(open_vault((home / "vault").read_bytes(), None), None))

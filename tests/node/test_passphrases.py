@@ -29,10 +29,7 @@ SAVED = {
 
 
 @pytest.fixture(autouse=True)
-def cheap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make key derivation cheap."""
-    monkeypatch.setattr(vault, "OPS", 1)
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
+def no_passphrase_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
 
 

@@ -241,7 +241,6 @@ def test_restore_with_outdated_keys_warns_of_newer_snapshots(machine: Machine) -
 def test_passphrase_restore_selects_the_newest_stored_keys(
     machine: Machine, disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     (tmp_path / "passphrase").write_text("correct horse battery staple\n")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
     former = SnapshotSeries.of(machine.secrets).name

@@ -165,7 +165,6 @@ def test_daily_check_repairs(machine, disk, sessions, monkeypatch, pattern, harm
 
 
 def test_daily_check_repairs_the_vault(machine, disk, monkeypatch):
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 8192)
     machine.backup()
     monkeypatch.setattr(type(machine), "secrets", machine.secrets)
     machine.home.vault.write_bytes(vault := seal_vault(machine.secrets, b"a passphrase"))

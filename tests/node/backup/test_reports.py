@@ -106,7 +106,6 @@ def test_likely_misunderstandings_get_a_notice(machine, tmp_path):
 
 @pytest.mark.parametrize("harm", [flip_a_bit, lambda file: file.write_bytes(b"")], ids=["changed", "emptied"])
 def test_damaged_vault_in_a_backup_is_reported_until_the_next_backup(machine, disk, tmp_path, monkeypatch, harm):
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 8192)
     (phrase := tmp_path / "phrase").write_text("a passphrase")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(phrase))
     machine.home.vault.write_bytes(seal_vault(machine.secrets, phrase.read_bytes()))

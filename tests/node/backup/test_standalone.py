@@ -59,7 +59,6 @@ def test_receipt_follows_damage_repair_forget_and_an_emptied_destination(machine
 def test_restore_after_key_import_keeps_the_newer_keys(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, newer: str
 ) -> None:
-    monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     (tmp_path / "passphrase").write_text("correct horse battery staple\n")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
     old, new = machine.at("old"), machine.at("new")

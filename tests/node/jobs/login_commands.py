@@ -10,7 +10,6 @@ import pytest
 from node.cli import main
 from node.home.data_directory import Home
 from node.jobs import at_login
-from node.wallet import vault
 from node.wallet.vault import Secrets, seal_vault
 
 Run = Callable[..., tuple[int, dict[str, Any]]]
@@ -18,8 +17,6 @@ Run = Callable[..., tuple[int, dict[str, Any]]]
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    monkeypatch.setattr(vault, "OPS", 1)
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     monkeypatch.setattr(at_login, "SERVER_WAIT_S", 0)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={tmp_path}/no-bus")

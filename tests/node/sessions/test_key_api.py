@@ -9,15 +9,13 @@ import pytest
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.keys.key_api import KeyApi
-from node.wallet import vault
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from tests.node.control.declared import checked_call, control_of
 
 HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
 
 
-async def test_export_requires_the_vault_passphrase(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
+async def test_export_requires_the_vault_passphrase(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.vault.write_bytes(seal_vault(HELD, b"of the vault"))
     keeping = KeyApi(SimpleNamespace(home=home, secrets=HELD), lambda _made: None)

@@ -16,19 +16,11 @@ from node.appliance.release_info import current_platform
 from node.exits import UnavailableError, UsageError
 from node.updates import build
 from node.value_parsers import stages
-from node.wallet import vault
 from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.updates.publishers import Publishers, wheel
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
-
-
-@pytest.fixture
-def cheap_passphrase(passphrase: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A passphrase file, with cheap key derivation."""
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
-    return passphrase
 
 
 @pytest.fixture
@@ -57,18 +49,18 @@ def test_pinned_wheel_is_fetched_once_and_missing_wheel_is_reported(pins: Path, 
 
 
 def test_release_requires_two_publishers_and_the_online_key(
-    typed: Typed, cheap_passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    typed: Typed, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, keys = tmp_path / "releases", tmp_path / "keys"
 
     def release(*words: str | Path, by: tuple[str, ...] = ()) -> dict[str, object]:
         signing = [word for name in by for word in ("--key", keys / f"{name}.key")]
-        code, result, said = typed("release", *words, *signing, "--passphrase-file", cheap_passphrase)
+        code, result, said = typed("release", *words, *signing, "--passphrase-file", passphrase)
         assert code == 0, said
         return result
 
     assert release("begin", folder, "--keys", keys)["lacks"] == {}
-    assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", cheap_passphrase)[0] == 2
+    assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", passphrase)[0] == 2
     monkeypatch.setattr(build, "pins", lambda *_: {})
     monkeypatch.setattr(build, "own_wheel", lambda _, into: _write_wheel(into))
     spread = ("--platform", "aarch64", "--stages", "10 % 0h, 100% after 2 days")
@@ -101,11 +93,11 @@ for release in source.releases():
 
 
 def test_each_release_has_a_signed_viewer_that_the_released_updater_ignores(
-    typed: Typed, cheap_passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    typed: Typed, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, keys, out = tmp_path / "releases", tmp_path / "keys", tmp_path / "viewer.html"
     root = folder / "metadata" / "1.root.json"
-    unlock = ("--passphrase-file", cheap_passphrase)
+    unlock = ("--passphrase-file", passphrase)
     signed = (*unlock, *(f"--key={keys}/{name}.key" for name in ("targets-1", "targets-2", "online")))
     fetch = ("release", "viewer", folder, "--root", root, "--out", out)
     assert typed("release", "init", folder, "--keys", keys, *unlock)[0] == 0

@@ -10,7 +10,7 @@ from node.cli import main
 from node.exits import UnavailableError
 from node.health.check_home import vault as findings
 from node.home.data_directory import Home
-from node.wallet import tpm, vault
+from node.wallet import tpm
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, seal_vault
 from tests.node.wallet.software_tpm import machine
@@ -21,8 +21,6 @@ PHRASE = b"a horse in the rain"
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    monkeypatch.setattr(vault, "OPS", 1)
-    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
     home = Home(tmp_path / "home")
     home.create()

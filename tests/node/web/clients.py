@@ -4,7 +4,7 @@ import re
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from html import unescape
 from pathlib import Path
 from typing import Any
@@ -149,6 +149,8 @@ class Operator:
     accounts: Accounts
     node: Node
     secret: str
+    _csrf_tokens: dict[str, str] = field(default_factory=dict, init=False)
+    """The token of each login. The page that has it is slow, because it draws a QR code."""
 
     async def sign_in(self, code: str, passphrase: str = PHRASE) -> int:
         sent = {"name": "ann", "passphrase": passphrase, "code": code}
@@ -156,7 +158,10 @@ class Operator:
 
     async def post(self, path: str, fields: dict[str, str]) -> tuple[int, str]:
         """Submit a form with a valid TOTP code, unless `fields` has another, and return the status and the text."""
-        csrf = csrf_of(await self.client.get("/settings/account"))
+        login = str(self.client.cookies)
+        if login not in self._csrf_tokens:
+            self._csrf_tokens[login] = csrf_of(await self.client.get("/settings/account"))
+        csrf = self._csrf_tokens[login]
         given = {"csrf": csrf, "code": new_code(self.home, self.secret), "version": settings_version(self.home)}
         answer = await self.client.post(path, data=given | fields)
         return answer.status_code, unescape(answer.text)
