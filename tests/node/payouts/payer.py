@@ -9,13 +9,14 @@ import time
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
+from node.amounts import TRX
 from node.control.server import ControlServer, Request
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
@@ -32,7 +33,6 @@ from node.secp256k1 import address_of, sign_digest
 from node.store import Store
 from node.store.lmdb import LmdbStore
 from node.testbed.doubles.memory_store import MemoryStore
-from node.testbed.payout_demo import TRX, Faucet
 from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.outbox import TronOutbox
@@ -40,6 +40,9 @@ from node.tron.reader import read_balance
 from node.tron.responses import OutcomeState
 from node.tron.transactions import TrxTransfer, txid
 from node.tron.worker_client import Tron, tron
+
+if TYPE_CHECKING:
+    from node.testbed.payout_demo import Faucet
 
 NETWORK = Network(b"\x07" * 32)
 AUTHOR, COMPLIANCE, *SIGNERS = (bytes([at]) * 32 for at in range(1, 6))
@@ -73,7 +76,7 @@ class FixedPayroll:
 class PayingNetwork:
     """The actions of the signers and of a sending node."""
 
-    def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: Faucet) -> None:
+    def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: "Faucet") -> None:
         self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
 
     def preparing(self, lists: FixedPayroll | None = None) -> BatchBuilder:
@@ -139,6 +142,8 @@ async def paying(
     payment_cap: int = 10_000 * USDT,
 ) -> AsyncIterator[PayingNetwork]:
     """Yield a network whose treasury holds the income and `sun`, by default enough."""
+    from node.testbed.payout_demo import Faucet  # it loads the EVM, which would double the start of a sender
+
     async with (
         sandbox(folder, block_ms, lag) as box,
         tron([box.url], None, may_be_plain=True) as asked,

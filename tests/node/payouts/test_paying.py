@@ -4,7 +4,6 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -94,16 +93,14 @@ async def check_killed_sender_resumes(stage: PayingNetwork, file: BatchFile, fol
     (folder / "batch").write_bytes(pack(file))
     words = [str(folder), stage.box.url, str(folder / "payouts"), str(folder / "batch")]
     command = [sys.executable, "-P", "-m", "tests.node.payouts.payer", *words]
-    moments: list[Callable[[int], bool]] = [
-        lambda _: (folder / "store").exists(),
-        lambda done: done >= 1,
-        lambda done: done >= 10,
-    ]
-    for is_time in moments:
+    for count in (0, 1, 10):
         process = await trio.lowlevel.open_process(command)
         with trio.fail_after(PATIENCE_S):
-            while not is_time(20 - (await paid(stage))[0]):
-                await trio.sleep(0)
+            while not (folder / "store").exists():
+                await trio.sleep(0.01)
+            for payment in file.batch.payments[:count]:
+                while not await stage.has(payment.account):
+                    await trio.sleep(0.02)
         process.send_signal(signal.SIGKILL)
         await process.wait()
     done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.STDOUT)
@@ -168,8 +165,9 @@ async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> No
             nursery.start_soon(post.run)
             await cancel_waiting_caller(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))
             with trio.fail_after(PATIENCE_S):
-                while (await paid(stage))[0]:
-                    await trio.sleep(0.1)
+                for account in PEOPLE:
+                    while not await stage.has(account):
+                        await trio.sleep(0.1)
             nursery.cancel_scope.cancel()
 
 
