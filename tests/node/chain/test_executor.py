@@ -185,6 +185,7 @@ def test_worker_that_cannot_start_stops_daemon_with_message(tmp_path: Path) -> N
     assert caught.group_contains(UnavailableError, match="exited 3 times before it was ready")
 
 
+@pytest.mark.real_start
 def test_worker_exits_when_executor_stops(tmp_path: Path) -> None:
     pids = []
 

@@ -47,6 +47,7 @@ async def test_killed_sandbox_resumes_its_state(tmp_path: Path) -> None:
         assert (await _outcome(box, one, "walletsolidity"))["blockNumber"] == 1
 
 
+@pytest.mark.real_start
 def test_sandbox_command_starts_a_server(tmp_path: Path) -> None:
     command = [sys.executable, "-P", "-m", "node", "sandbox", "--json", "--port", "0", "--dir", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
