@@ -249,7 +249,8 @@ async def test_former_key_still_reads_the_other_sessions():
     assert (entry.legal_hold, entry.label) == (True, "")
 
 
-async def test_pages_and_log_are_replaced_on_the_network(tmp_path):
+async def test_pages_and_log_are_replaced_on_the_network(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.sessions.index.sync.RETRY_S", 1)  # the log is rewritten only once the pages are safe
     secrets, made = Secrets.generate(), [small("gone"), small("kept")]
     gone, kept = (one.opening.session for one in made)
     async with network_with_storage_nodes(tmp_path) as (network, holders):
