@@ -233,7 +233,7 @@ TOP_LEVEL: Final = {
     "requirements.lock",
     "requirements-dev.lock",
 }
-MACHINE: Final = re.compile(r"(?<![\w.~}])/(?:work|root|home/\w+)/")
+MACHINE: Final = re.compile(r"/(?<![\w.~}]/)(?:work|root|home/\w+)/")
 REGISTRY: Final = re.compile(
     # A node on Ubuntu installs tor from the Tor Project's repository.
     r"\b(?!deb\.torproject\.org)(?:pypi|npmjs|[\w-]*pythonhosted|registry|artifactory|deb|mirrors?)\.[\w.-]*\b(?:org|com|net|io|dev)\b"

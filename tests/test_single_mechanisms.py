@@ -38,9 +38,10 @@ RULES = {
     ),
     "double a delay with consensus.backoff": (
         (
-            rf"\b{DELAY} (\*= 2\b|<<|\* 2 ?\*\*|\* \(1 <<)|\b2 ?\*\* ?(min\(|attempt|fail|tries)"
+            r"(?m)^(?=.*(?:\*|<<)).*?"  # the rest is slow, so it gets only the lines that can match
+            rf"(?:\b{DELAY} (\*= 2\b|<<|\* 2 ?\*\*|\* \(1 <<)|\b2 ?\*\* ?(min\(|attempt|fail|tries)"
             rf"|\b(?P<delay>{DELAY}) = .*(\b2 \* (?P=delay)\b|(?P=delay) \* 2\b)"
-            r"|\b(?P<any>[\w.]+) = .*min\((2 \* (?P=any)|(?P=any) \* 2),"
+            r"|\b(?P<any>[\w.]+) = .*min\((2 \* (?P=any)|(?P=any) \* 2),)"
         ),
         {"consensus/backoff.py"},
         ["pause *= 2", "n = min(2 * n, MOST)", "wait = min(MOST, wait * 2)", "retry_ms << n", "sleep(2**attempt)"],
