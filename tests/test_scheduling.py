@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -154,6 +155,32 @@ def test_an_error_in_a_plugin_of_a_worker_is_shown(tmp_path):
     done = run_suite(tmp_path, 1, conftest=plugin, test_a="def test_never_starts(): pass\n")
     assert done.returncode == 1
     assert "ValueError: broken plugin" in done.stderr
+
+
+INTERRUPTING = """
+import os, pathlib, signal, time, pytest
+COLLECTOR = os.getpid()
+
+@pytest.fixture(scope="module", autouse=True)
+def server():
+    yield
+    os.kill(COLLECTOR, 0)
+    pathlib.Path(__file__).with_name("cleaned up").touch()
+
+def test_interrupts(): os.kill(COLLECTOR, signal.SIGINT)
+@pytest.mark.parametrize("number", range(1000))
+def test_later(number): time.sleep(0.1)
+"""
+
+
+def test_interrupted_run_waits_for_its_workers_to_clean_up(tmp_path):
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job passes on SIG_IGN
+    try:
+        done = run_suite(tmp_path, 1, test_a=INTERRUPTING)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert (done.returncode, "Traceback" in done.stderr) == (pytest.ExitCode.INTERRUPTED, False)
+    assert (tmp_path / "cleaned up").exists()
 
 
 LEAKING = """

@@ -53,8 +53,12 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
         sending.close()
         workers[receiving] = pid
     os.close(queue)
-    _fail_unfinished(session, _receive_reports(session.config, list(workers)))
-    _reap(list(workers.values()))
+    try:
+        _fail_unfinished(session, _receive_reports(session.config, list(workers)))
+    finally:  # also after Ctrl-C, so that the run ends only when its workers have cleaned up
+        for connection in workers:
+            connection.close()
+        _reap(list(workers.values()))
     return True
 
 
@@ -75,7 +79,13 @@ class _Sender:
         self._config, self._parent = config, parent
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        self._parent.send(self._config.hook.pytest_report_to_serializable(config=self._config, report=report))
+        self.send(self._config.hook.pytest_report_to_serializable(config=self._config, report=report))
+
+    def send(self, data: object) -> None:
+        try:
+            self._parent.send(data)
+        except BrokenPipeError:  # trio wraps Ctrl-C in a group, which pytest takes for a failure of the test
+            pytest.exit("the run was interrupted")
 
     @pytest.hookimpl(trylast=True)  # after pytest has stopped capturing
     def pytest_internalerror(self, excrepr: object) -> None:
@@ -91,10 +101,10 @@ def _work(config: pytest.Config, items: Iterator[pytest.Item], parent: Connectio
     capture.start_global_capturing()
     capture.suspend_global_capture()
     config.stash[PROCESSES].begin()
-    config.pluginmanager.register(_Sender(config, parent))
+    config.pluginmanager.register(sender := _Sender(config, parent))
     for item, following in pairwise(chain(items, [None])):
         config.hook.pytest_runtest_protocol(item=item, nextitem=following)
-    parent.send(None)  # a process that a test has forked may keep the connection open
+    sender.send(None)  # a process that a test has forked may keep the connection open
 
 
 def _receive_reports(config: pytest.Config, connections: list[Connection]) -> set[str]:
