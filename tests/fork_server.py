@@ -35,6 +35,8 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
+PYTHON = sys.executable
+"""Read once, because a test may put a stand-in there."""
 PACKAGES = ("consensus", "pipeline", "node", "netsim")
 NEVER_FORKED = ("node.sharing.sandbox.abstract_sockets", "node.sharing.workspace.processes")
 """A sandbox must hold nothing of another program, and a desktop's supervisor would wait for the extra child."""
@@ -88,13 +90,13 @@ def parse_command(words, environment, directory):
                 words = ["env", *rest]
             case ["env", *words]:
                 pass
-            case [sys.executable, "-P", "-m", module, *_]:
+            case [python, "-P", "-m", module, *_]:
                 break
-            case [sys.executable, "-m", module, *_] if Path(directory) == ROOT:  # elsewhere it would import other files
+            case [python, "-m", module, *_] if Path(directory) == ROOT:  # elsewhere it would import other files
                 break
             case _:
                 return None
-    is_ours = module.partition(".")[0] in PACKAGES and module not in NEVER_FORKED
+    is_ours = python == PYTHON and module.partition(".")[0] in PACKAGES and module not in NEVER_FORKED
     return Program(words, environment, death_signal) if is_ours else None
 
 

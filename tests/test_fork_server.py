@@ -132,6 +132,11 @@ def test_other_commands_are_not_forked(command, tmp_path):
     assert parse_command(command, {}, tmp_path) is None
 
 
+def test_stand_in_for_the_interpreter_is_not_forked(monkeypatch):
+    monkeypatch.setattr(sys, "executable", "/bin/echo")
+    assert subprocess.check_output(python_command("node", "--version")) == b"-P -m node --version\n"
+
+
 @pytest.mark.parametrize("module", PROGRAMS)
 def test_each_program_loads_in_a_new_interpreter(module):
     """The server imports modules in another order, which can hide a circular or missing import."""
