@@ -130,6 +130,18 @@ async def test_fold_merges_own_entries_and_keeps_unrelated_ones() -> None:
     assert annotations_on(MemoryStore()).fold(bodies) == bodies, "who has merged nothing drops nothing"
 
 
+async def test_fold_keeps_updates_until_the_one_that_they_follow_has_arrived() -> None:
+    desk, laptop, restored = (annotations_on(MemoryStore()) for _ in range(3))
+    await desk.edit(lambda index: index.hold(ONE, NOW, "old"))
+    await laptop.merge(await desk.pending_bodies())
+    await laptop.edit(lambda index: index.label(ONE, "a"), lambda index: index.note(ONE, NOW, "b"))
+    bodies = await laptop.pending_bodies()
+    await restored.merge(bodies)
+    assert restored.fold(bodies) == bodies
+    await restored.merge(await desk.pending_bodies())
+    assert len(restored.fold(bodies)) == 1
+
+
 async def test_many_entries_are_compacted_into_one_row() -> None:
     store = MemoryStore()
     writer = annotations_on(store)

@@ -149,7 +149,9 @@ async def test_offline_edits_of_two_devices_converge_after_connecting(tmp_path: 
         for bodies in kept.values():
             assert not any(b"agreed" in body or b"case" in body for body in bodies)
         async with network.node(other) as again, network.node(owner, store=disks[0]) as first:
-            await wait_until_synced(first, again)
+            # Its old edits follow one of the other device. A log that starts before that has arrived cannot join them.
+            async with again.index._lock:
+                await wait_until_synced(first, again)
             assert (await again.annotations.entries())[ONE].label == "agreed"
             await again.annotations.edit(lambda index: index.note(ONE, AT, "back"))
             await wait_until_synced(first, again)
