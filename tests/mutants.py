@@ -30,7 +30,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Final, NamedTuple, NoReturn
 
-from tests.costs import ROOT, beyond_share, stored_costs
+from tests.costs import ROOT
 from tests.mistakes import Mutant, mutants_of, with_mistake
 from tests.selection import COVERED
 
@@ -41,8 +41,14 @@ PATIENCE, GRACE_S = 5, 3.0
 
 Consensus does no I/O, so a mutant can hang only by computing. With elapsed time, load would hide survivors.
 """
-AFFORDABLE_SHARE: Final = 0.3
-"""Mutants meet their module's own tests, and the cheapest other files up to this share of the suite's CPU time."""
+OMITTED: Final = frozenset(
+    f"tests/consensus/test_{subject}.py"
+    for subject in (
+        *("checkpoint_sync", "club", "long_proofs", "model", "paged_tree"),
+        *("participant", "pool_signer", "restore_wait", "rules_3", "schedule"),
+    )
+)
+"""Files of long simulations, which only their own module's mutants meet. A fixed set keeps the scores comparable."""
 MEMORY: Final = 3 << 30
 """Address space limit in bytes, for mutants that allocate without end."""
 FAILED, USAGE, NO_TESTS = 3, 4, 5
@@ -215,8 +221,8 @@ def _measure(modules: Sequence[str], report: Path) -> int:
 
     coverage = Coverage(data_file=None, include=[str(ROOT / module) for module in modules], config_file=False)
     noted = _Measuring(coverage)
-    # Every survivor would cost minutes in the costly files. Omitting them can only lower a score.
-    omitted = beyond_share(stored_costs(), AFFORDABLE_SHARE) - {own_tests(module) for module in modules}
+    # Every survivor would cost minutes in these files. Omitting them can only lower a score.
+    omitted = OMITTED - {own_tests(module) for module in modules}
     coverage.start()
     code = pytest_run([*COVERED, *(f"--ignore={file}" for file in omitted)], noted)
     coverage.stop()
