@@ -4,6 +4,8 @@ contracts.
 
 import json
 from collections.abc import Mapping
+from copy import copy
+from functools import cache
 from typing import Any
 
 import pytest
@@ -57,9 +59,15 @@ EACH = pytest.mark.parametrize("router", [V0, KYC_ROUTER, PLAIN_2, KYC_2], ids=[
 USDT_1 = 10**6
 
 
+@cache
+def deployed(caps: Caps) -> Tron:
+    """Return a state to copy. Copies stay apart, because each has its own root in a database that only grows."""
+    return Tron(caps)
+
+
 @pytest.fixture
 def tron() -> Tron:
-    return Tron()
+    return copy(deployed(CAPS))
 
 
 # ------------------------------------------------------------------ payments
@@ -267,7 +275,7 @@ def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
     router: Address, steps: list[Any], recipient: int
 ) -> None:
     caps = Caps(1_000, 2_000, recipient)
-    tron, books, back = Tron(caps), RouterModel(), 0
+    tron, books, back = copy(deployed(caps)), RouterModel(), 0
     for step in steps:
         match step:
             case "pay", number, to, amount:

@@ -33,11 +33,11 @@ OPENING = SimpleNamespace(network=bytes(32), identity=bytes(32), session=bytes(3
 class Scenario:
     """The causes overlap and can be long. In an ordinary scenario they last a few seconds, and must lose nothing."""
 
-    def __init__(self, script, seed, causes, gestures=GESTURES, *, is_ordinary=False):
+    def __init__(self, script, seed, causes, gestures=GESTURES, *, is_ordinary=False, end_s=END_S):
         self._script, self._seed, self._causes, self._is_ordinary = script, seed, causes, is_ordinary
         self._gestures = [*gestures, *["type_untypable"] * ("untypable" in causes)]
         self.machine, self.guests, self.history, self.audited = Machine(), [], [], []
-        self._numbers = count(1)
+        self._numbers, self._end_s = count(1), end_s
 
     def play(self):
         """Return the violations of the rule."""
@@ -83,9 +83,9 @@ class Scenario:
                 self._add_guest(number, entrance, nursery)
             await trio.sleep(START_S)
             async with trio.open_nursery() as working:
-                working.start_soon(self.guests[0].work, self._gestures, END_S, [0.01, 0.3, 1, 2])
+                working.start_soon(self.guests[0].work, self._gestures, self._end_s, [0.01, 0.3, 1, 2])
                 for guest in self.guests[1:]:
-                    working.start_soon(guest.work, ["type", "click", "drag", "paste"], END_S, [1, 5, 10])
+                    working.start_soon(guest.work, ["type", "click", "drag", "paste"], self._end_s, [1, 5, 10])
                 for cause in self._causes:
                     working.start_soon(self._repeat, cause)
             for guest in self.guests:
@@ -114,7 +114,7 @@ class Scenario:
 
     async def _repeat(self, cause):
         draw = self._draw(cause)
-        while (start := trio.current_time() + draw.uniform(10 if self._is_ordinary else 1, 20)) < END_S:
+        while (start := trio.current_time() + draw.uniform(10 if self._is_ordinary else 1, 20)) < self._end_s:
             await trio.sleep_until(start)
             seconds = draw.uniform(0.2, 6 if self._is_ordinary else draw.choice([1, 6, 6, 45]))
             self.history.append((cause, round(start, 2), round(start + seconds, 2)))

@@ -44,7 +44,8 @@ def test_two_later_copies_do_not_change_what_a_waiting_paste_means(script):
 
 
 def assert_detected(violation, script, *options):
-    plays = (Scenario(script, seed, *options).play() for seed in range(10))
+    """Play short scenarios, in which each cause starts at least once, until one shows the violation."""
+    plays = (Scenario(script, seed, *options, end_s=30).play() for seed in range(10))
     assert any(fault.startswith(violation) for faults in plays for fault in faults)
 
 

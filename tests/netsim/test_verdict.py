@@ -14,8 +14,8 @@ from netsim.catalogue import SCENARIOS
 from netsim.consensus.scenarios import own_faults
 from netsim.engine.faults import InvalidPlanError, Plan, parse
 from netsim.replicas.durability import InvalidOptionsError
-from netsim.results import batch, sweep
-from netsim.results.chart import read, share_of, stroke_of, with_limits
+from netsim.results import batch, png, sweep
+from netsim.results.chart import Axis, Figure, Panel, Series, read, share_of, stroke_of, with_limits
 from netsim.results.significance import share_interval, trials_needed
 from netsim.scenario_kinds import Instrumentation, kind_of
 from netsim.scenarios import UnknownScenarioError, recipe
@@ -203,6 +203,7 @@ def test_duration_needs_a_known_unit(text: str) -> None:
         parse(f'[[crash]]\nnode = 1\nat = "{text}"\n')
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 def test_sweep_charts_the_result_against_the_option(run: Run) -> None:
     words = ("bootstrap", "--nodes", "3", "--minutes", "14")
     code, result = run(*words, "--option", "latency_ms=800,50", "--seeds", "2", "--out", "out")
@@ -235,6 +236,7 @@ def test_invalid_sweep_is_refused_before_any_run(options: tuple[str, ...], messa
     assert not Path("out").exists()
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait(run: Run) -> None:
     scenario = 'base = "agree-steady"\nnodes = 4\nminutes = 2\n[options]\nslot_s = 5\nhour_slots = 3\n'
     Path("late.toml").write_text(scenario + '[[faults.gone]]\nnodes = [1, 2, 3]\nat = "105s"\n')
@@ -275,6 +277,18 @@ def test_fault_that_never_happens_is_not_hidden_by_another(fault: str, run: Run)
     assert (code, result["verdict"], len(result["faults_skipped"])) == (0, "not judged", 1)
 
 
+def test_every_kind_of_series_in_a_sweep_is_drawn_as_png(tmp_path: Path) -> None:
+    series = (
+        Series("mean", "linked dots", [(1, 2), (2, 500)]),
+        Series("violated", "dots", [(3, 900)]),
+        Series("95 % interval", "ranges", [(1, 1), (1, 3), (2, 400), (2, 600)]),
+    )
+    panels = tuple(Panel(Axis("option"), axis, series) for axis in (Axis("s", 0), Axis("s", is_log=True)))
+    png.draw(tmp_path, [Figure("sweep", "title", "caption", panels)])
+    assert (tmp_path / "sweep.png").read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.usefixtures("without_matplotlib")
 def test_sweep_marks_the_values_that_failed(run: Run) -> None:
     fast = ("--option", "slot_s=5", "--option", "hour_slots=3", "--option", "dead=20,60")
     assert run("agree-dead", "--nodes", "5", "--minutes", "4", *fast, "--out", "out")[0] == 1
@@ -282,6 +296,7 @@ def test_sweep_marks_the_values_that_failed(run: Run) -> None:
     assert [(one.label, one.points[0][0]) for one in chart.panels[0].series] == [("mean", 20), ("violated", 60)]
 
 
+@pytest.mark.usefixtures("without_matplotlib")
 def test_consensus_charts_keep_short_delays_and_equal_lines_visible(run: Run) -> None:
     run("agree-partition", "--nodes", "4", *SHORT, "--out", "out")
     charts = {figure.name: figure for figure in read(Path("out"))}

@@ -1,6 +1,7 @@
 """`verify` and `extract` of bundles on simulated macOS and Windows (see other_system.py), without a data directory."""
 
 import json
+import os
 import subprocess
 import sys
 import tarfile
@@ -12,6 +13,7 @@ import zstandard
 from consensus.records import pack
 from pipeline.proofs.archive import TIMESTAMPS, VERSION_NAME, layout
 from pipeline.proofs.timestamps import RecordKind, Timestamp, Timestamps
+from tests.fork_server import START_UP_VARIABLES
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.films import picture
 from tests.pipeline.sessions import archived, small
@@ -25,11 +27,15 @@ SYSTEMS = {"darwin": "macOS", "win32": "Windows"}
 
 
 def run(system: str, folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
-    program = ["-m", "node"] if system == "linux" else [str(LAUNCHER), system]
+    if system == "linux":  # with this process's settings, the command is a cheap fork
+        program = ["-m", "node"]
+        settings = {name: value for name, value in os.environ.items() if name.encode().startswith(START_UP_VARIABLES)}
+    else:
+        program, settings = [str(LAUNCHER), system], {"LANG": "C.UTF-8"}
     return subprocess.run(
         [sys.executable, "-P", *program, *words],
         cwd=folder,
-        env={"HOME": str(folder / "nobody"), "LANG": "C.UTF-8"},
+        env={"HOME": str(folder / "nobody"), **settings},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         check=False,

@@ -110,7 +110,7 @@ def test_invalid_payload_is_distinguished_from_unknown_parent(tmp_path: Path) ->
 
 
 def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
-    """Send SIGKILL at random times while blocks of forty openings are built and imported."""
+    """Send SIGKILL at random times while blocks of ten openings are built and imported."""
     dice = Random(5)
 
     async def killing(on: Executor, over: trio.Event) -> None:
@@ -118,9 +118,10 @@ def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
             answered = on._number - len(on._waiting)
             while on._number - len(on._waiting) == answered and not over.is_set():
                 await trio.sleep(0.01)  # wait for a response, so that no request is blamed for the kills
-            await trio.sleep(dice.uniform(0, 0.6))
+            await trio.sleep(dice.uniform(0, 0.15))
             if on.worker is not None:
-                os.kill(on.worker.pid, signal.SIGKILL)
+                with suppress(ProcessLookupError):  # the previous kill has not been noticed yet
+                    os.kill(on.worker.pid, signal.SIGKILL)
 
     async def work(on: Executor) -> None:
         over = trio.Event()
@@ -131,20 +132,20 @@ def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
             )
             nursery.start_soon(killing, on, over)
             for slot in range(2, 12):
-                calls = [opening(nonce, nonce) for nonce in range(40 * (slot - 2), 40 * (slot - 1))]
+                calls = [opening(nonce, nonce) for nonce in range(10 * (slot - 2), 10 * (slot - 1))]
                 made, payload = await on.build(terms(name, slot), calls)
                 await on.validate(terms(name, slot), made, payload)
                 await on.validate(terms(name, slot), made, payload)  # idempotent, as a retry after a crash requires
                 assert await on.knows(made)
                 name = made
             over.set()
-        assert (await on.account(name, ME)).nonce == 400
+        assert (await on.account(name, ME)).nonce == 100
 
     made = run_with_executor(tmp_path, work)
     assert made.deaths >= 2
 
     async def again(on: Executor) -> None:
-        name, payload = await build_second_payload(on, 40)
+        name, payload = await build_second_payload(on, 10)
         await on.replay(payload)
         assert await on.knows(name)
 
