@@ -93,6 +93,10 @@ class Gate:
                 start, idle_at_start = now, idle
 
 
+def _clocks(item: pytest.Item) -> Cost:
+    return Cost(time.monotonic(), item.config.stash[PROCESSES].cpu_seconds())
+
+
 class GatedWorker:
     """The hooks that pass a worker through the gate between test files, and record each test's cost."""
 
@@ -102,6 +106,7 @@ class GatedWorker:
         self._weight = 0.0
         self._admitted_at = 0.0
         self._file: Path | None = None
+        self._start = Cost()
         self._wall_clock_files = set[Path]()
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
@@ -112,14 +117,23 @@ class GatedWorker:
         if item.path != self._file:
             self._enter(self._weight_of(item))
             self._file = item.path
-        cpu_seconds = item.config.stash[PROCESSES].cpu_seconds
-        start, cpu_at_start = time.monotonic(), cpu_seconds()
+        self._start = _clocks(item)
         result = yield
-        with (self._gate.directory / TIMES).open("a") as times:
-            times.write(f"{time.monotonic() - start:.3f}\t{cpu_seconds() - cpu_at_start:.3f}\t{item.nodeid}\n")
         if nextitem is None:
             self._claim.close()
+        else:
+            self._record_cost(item)
         return result
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
+        if nextitem is None:  # this teardown ends the session's servers, whose time is not that of the last test
+            self._record_cost(item)
+
+    def _record_cost(self, item: pytest.Item) -> None:
+        seconds, cpu_seconds = (now - start for now, start in zip(_clocks(item), self._start, strict=True))
+        with (self._gate.directory / TIMES).open("a") as times:
+            times.write(f"{seconds:.3f}\t{cpu_seconds:.3f}\t{item.nodeid}\n")
 
     def _weight_of(self, item: pytest.Item) -> float:
         if item.path in self._wall_clock_files:

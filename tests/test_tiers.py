@@ -80,7 +80,7 @@ def test_costly_files_are_the_same_on_a_faster_machine(speed: int, tmp_path: Pat
 
 
 def test_file_without_a_stored_cost_runs_by_default() -> None:
-    assert not is_extended("tests/test_new.py::test_any", is_system=False)
+    assert not is_extended("elsewhere/test_new.py::test_any", is_system=False)
     assert is_extended(f"{min(costly_files())}::test_any", is_system=False)
 
 
