@@ -3,10 +3,10 @@
 import trio
 
 from tests.browser import Browser
-from tests.interop.js import PROGRAM
 from tests.system.waiting import awaited
+from tests.viewer.build import LIBRARIES
 
-AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
+AXE = LIBRARIES / "axe-core" / "axe.min.js"
 AXE_VIOLATIONS = """return axe.run({resultTypes: ['violations']})
   .then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"""
 """Runs every rule. `resultTypes` only spares axe the description of each element that passes."""
