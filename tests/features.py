@@ -13,7 +13,9 @@ FEATURES: Final = {
     "crash recovery": ("system/test_crash.py::test_killed_recorder_leaves_valid_session",),
     "timestamps": ("system/test_timestamps.py::test_tokens_are_exported_backed_up_and_deleted_with_their_session",),
     "sharing by link": ("system/test_link.py::test_two_new_installations_share_a_desktop_and_both_keep_evidence",),
-    "sharing by invitation": ("system/test_desk.py",),
+    "sharing by invitation": (
+        "system/test_desk.py::test_shared_session_enforces_rights_and_records_guest_signature[chromium]",
+    ),
     "standing access": ("system/test_again.py::test_revoking_grant_ends_running_connect[guest]",),
     "unattended access": ("system/test_access.py::test_saved_machine_is_reached_with_a_node_key_and_a_client_key",),
     "policies": ("system/test_shield.py::test_application_allowlist_redacts_everything_else",),

@@ -584,6 +584,7 @@ def test_import_of_a_test_module_is_reported(text: str) -> None:
     assert "imports tests.node." + "test_a:" in complaint
 
 
+@pytest.mark.extended
 def test_shell_scripts_are_executable_and_pass_shellcheck() -> None:
     scripts = [ROOT / "lucid", ROOT / ".ci" / "run"]
     assert all(os.access(script, os.X_OK) for script in scripts)

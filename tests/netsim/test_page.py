@@ -77,6 +77,7 @@ async def inspect_report(path: Path) -> dict[str, Any]:
 
 
 @pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.extended
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path), "--json"]) == 0
     numbers = json.loads(capsys.readouterr().out)
@@ -103,6 +104,7 @@ async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFi
 
 
 @pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.extended
 async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "agree-steady", "--nodes", "4", *SHORT_EPOCHS, "--seeds", "2", "--out", str(tmp_path)]) == 0
     assert str(tmp_path / NAME) in capsys.readouterr().out
@@ -116,6 +118,7 @@ async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, caps
 
 
 @pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.extended
 async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     runs = [tmp_path / "a", tmp_path / "b"]
     for run, nodes in zip(runs, ("3", "5"), strict=True):

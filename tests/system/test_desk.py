@@ -134,12 +134,13 @@ async def check_policy_violation(owner: Path, guest: Path, page: Browser, displa
     assert 'Only these applications are visible: "xterm"; the session ends' in " ".join(verdict["policy"])
 
 
-async def test_shared_session_enforces_rights_and_records_guest_signature(folder: Path) -> None:
+@pytest.mark.parametrize("kind", ["chromium", "webkit"])
+async def test_shared_session_enforces_rights_and_records_guest_signature(kind: str, folder: Path) -> None:
     received = folder / "received"
     received.touch()
     async with (
         devnet(folder / "net", 3, Carrier.LOOPBACK) as net,
-        browser() as page,
+        browser(kind) as page,
         virtual_display(640, 360) as display,
         window_manager(display),
         sound_server(folder) as address,

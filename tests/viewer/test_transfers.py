@@ -60,6 +60,7 @@ class Circuit:
             connection.scope.cancel()
 
 
+@pytest.mark.extended
 async def test_transfers_resume_and_end_with_a_true_result(tmp_path, monkeypatch):
     circuit = Circuit(monkeypatch)
     shared, downloads, source = tmp_path / "shared", tmp_path / "downloads", tmp_path / "data.bin"

@@ -91,7 +91,7 @@ async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
         await desk.expect(["t", "ä"], ["k", "Backspace", ""])
 
 
-@pytest.mark.parametrize("kind", ["chromium", "webkit"])
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("webkit", marks=pytest.mark.extended)])
 async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str) -> None:
     async with open_viewer(kind) as (desk, page):
         await page.run(

@@ -74,6 +74,7 @@ def test_directory_of_the_owner_is_hidden_before_it_has_a_private_file(tmp_path,
     assert ("--tmpfs", str(own), "--remount-ro", str(own)) in system_files.system_options(())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("barrier", SocketBarrier)
 async def test_owners_display_is_out_of_reach_or_the_owner_is_warned(barrier, tmp_path, monkeypatch):
     if barrier is SocketBarrier.LANDLOCK and available_barrier() is not barrier:

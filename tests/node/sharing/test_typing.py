@@ -26,7 +26,7 @@ from tests.node.sharing.fake_devices import MONITORS
 from tests.system.waiting import awaited
 from tests.windowed import BROWSERS, REAL_FOCUS, Window, windowed
 
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 F9, C, V, X_KEY = 75, 54, 55, 53
 

@@ -139,6 +139,7 @@ async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_
 
 
 @pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.extended
 async def test_busy_browser_receives_every_character(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
