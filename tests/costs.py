@@ -16,7 +16,7 @@ STORED: Final = ROOT / "tests" / "costs.tsv"
 LAST_RUN: Final = ROOT / ".run" / "test-times.tsv"
 """The times of each test in the last run."""
 LAST_COMPLETE_RUN: Final = ROOT / ".run" / "test-times-all.tsv"
-CHEAP_SHARE: Final = 0.08
+CHEAP_SHARE: Final = 0.07
 """The default run has the cheapest files, up to this share of the total. A share means the same on every machine."""
 
 
