@@ -111,7 +111,8 @@ class Processes:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        with fork_server.real_starts() if item.get_closest_marker("real_start") else nullcontext():
+        is_real = item.get_closest_marker("real_start") or item.get_closest_marker("long")
+        with fork_server.real_starts() if is_real else nullcontext():
             return (yield)
 
     @pytest.hookimpl(wrapper=True)
