@@ -13,6 +13,7 @@ import pytest
 
 from node.exits import UnavailableError
 from node.runtime.checkout import check_environment
+from tests.selection import TIERS
 from tests.tasks import TASKS
 
 ROOT = Path(__file__).parent.parent.parent
@@ -243,6 +244,14 @@ def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -
         lock.write("\n")
     machine.lucid("test", "component")
     assert machine.called() == [npm[0], test]
+
+
+def test_mistyped_tier_is_refused_before_anything_is_installed(machine: Machine) -> None:
+    refused = machine.lucid("test", "untit", "-k", "x")
+    assert (refused.returncode, machine.called()) == (2, [])
+    assert "untit is neither a tier nor a path" in refused.stderr
+    for accepted in (*TIERS, "tests/tasks.py::test_any"):
+        assert "must be installed as root" in machine.lucid("test", accepted, ID="1000", MISSING="git").stderr, accepted
 
 
 def test_default_run_installs_no_other_implementations(machine: Machine) -> None:
