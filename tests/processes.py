@@ -91,9 +91,9 @@ class Processes:
     def _running(self, exempt: set[int]) -> set[int]:
         return set(filter(_is_running, _descendants(self._keeper, exempt))) - {os.getpid()}
 
-    def _end_leftovers(self, exempt: set[int]) -> list[str]:
+    def _end_leftovers(self, exempt: set[int], patience_s: float) -> list[str]:
         """Kill the processes that do not end in time, and return their descriptions."""
-        deadline = time.monotonic() + ENDING_S
+        deadline = time.monotonic() + patience_s
         while (leftovers := self._running(exempt)) and time.monotonic() < deadline:
             time.sleep(_POLL_S)
         descriptions = [_describe(pid) for pid in sorted(leftovers)]
@@ -132,12 +132,13 @@ class Processes:
         finally:
             if self._server and (nextitem is None or nextitem.path != item.path):
                 exempt = {self._server.pid, *(self._of_session if nextitem else ())}
-                if leftovers := self._end_leftovers(exempt):
+                if leftovers := self._end_leftovers(exempt, ENDING_S):
                     raise ChildProcessError(f"the tests of this file left processes behind: {'; '.join(leftovers)}")
 
     def pytest_unconfigure(self) -> None:
         if self._server:
             self._server.stop()
+            self._end_leftovers(set(), 0)  # those of a test that Ctrl-C has interrupted
 
 
 PROCESSES: Final = pytest.StashKey[Processes]()

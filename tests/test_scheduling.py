@@ -19,6 +19,7 @@ from tests.costs import ROOT, read_costs
 from tests.reservations import free_display, free_port, reserve
 from tests.scheduling import Gate
 from tests.selection import TIMES, UNTRACED
+from tests.system.waiting import wait_blocking
 
 pytestmark = pytest.mark.component
 
@@ -212,6 +213,13 @@ def test_process_left_behind_fails_its_file_and_is_ended(workers, tmp_path):
     pid = int((tmp_path / "leaked").read_text())
     assert f"left processes behind: {pid} sleep 600 from test_a.py::test_leaks (call)\n" in done.stdout
     assert not Path(f"/proc/{pid}").exists()
+
+
+def test_interrupted_test_leaves_no_process(tmp_path):
+    suite = LEAKING.replace("def test_last(): pass", "def test_last(): raise KeyboardInterrupt")
+    assert run_suite(tmp_path, 0, test_a=suite).returncode == pytest.ExitCode.INTERRUPTED
+    command_line = Path("/proc", (tmp_path / "leaked").read_text().strip(), "cmdline")
+    wait_blocking("end of the process", lambda: not command_line.exists(), 60)
 
 
 BUSY_ORPHAN = """
