@@ -38,6 +38,7 @@ from tests.node.network_spec.networks import PAYOUTS as NAMED
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payout_homes import home_with_payouts
 from tests.node.payouts.treasury_signers import owner
+from tests.system.waiting import awaited
 
 FIRST = b"\5" * 32
 TREASURY = address_of(FIRST)
@@ -131,6 +132,15 @@ async def test_voted_out_signer_is_replaced_with_two_signatures(
 
 
 @pytest.mark.component
+async def next_block(client: Tron) -> None:
+    current = await client.newest()
+
+    async def has_moved_on() -> bool:
+        return await client.newest() != current
+
+    await awaited("next block", has_moved_on)
+
+
 async def test_two_nodes_change_the_signers_once_and_move_trx_once(rig: TreasuryRig, tmp_path: Path) -> None:
     people = [owner(tmp_path / str(number)) for number in range(4)]
     accounts = [secrets.address for _, secrets in people]
@@ -159,6 +169,8 @@ async def test_two_nodes_change_the_signers_once_and_move_trx_once(rig: Treasury
         for home, file in zip(nodes, (first, second), strict=False):
             assert (await typed(home, "wallet", "signers", "--out", str(file)))[0] == 1
             await signed(file, 0, 1)  # the first of them is voted out
+            await next_block(rig.tron)  # two drafts on the same block would be one transaction
+        assert first.read_bytes() != second.read_bytes()
         before = (await rig.tron.account(TREASURY)).sun
         both = await run_concurrently(*[partial(typed, home, "wallet", "send", str(first)) for home in nodes[:2]])
         assert [code for code, _ in both] == [0, 0]
