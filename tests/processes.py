@@ -115,6 +115,15 @@ class Processes:
         with fork_server.real_starts() if is_real else nullcontext():
             return (yield)
 
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        try:
+            yield
+        except BaseExceptionGroup as group:  # trio wraps Ctrl-C, and pytest would go on to the next test
+            if group.subgroup(KeyboardInterrupt):
+                raise KeyboardInterrupt from group
+            raise
+
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: pytest.FixtureDef[object]) -> Generator[None, object, object]:
         if not self._keeper or fixturedef.scope not in {"session", "package"}:

@@ -215,8 +215,9 @@ def test_process_left_behind_fails_its_file_and_is_ended(workers, tmp_path):
     assert not Path(f"/proc/{pid}").exists()
 
 
-def test_interrupted_test_leaves_no_process(tmp_path):
-    suite = LEAKING.replace("def test_last(): pass", "def test_last(): raise KeyboardInterrupt")
+@pytest.mark.parametrize("interrupt", ["KeyboardInterrupt", "BaseExceptionGroup('of trio', [KeyboardInterrupt()])"])
+def test_interrupted_test_ends_the_run_and_leaves_no_process(interrupt, tmp_path):
+    suite = LEAKING.replace("def test_last(): pass", f"def test_last(): raise {interrupt}")
     assert run_suite(tmp_path, 0, test_a=suite).returncode == pytest.ExitCode.INTERRUPTED
     command_line = Path("/proc", (tmp_path / "leaked").read_text().strip(), "cmdline")
     wait_blocking("end of the process", lambda: not command_line.exists(), 60)

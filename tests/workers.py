@@ -84,7 +84,7 @@ class _Sender:
     def send(self, data: object) -> None:
         try:
             self._parent.send(data)
-        except BrokenPipeError:  # trio wraps Ctrl-C in a group, which pytest takes for a failure of the test
+        except BrokenPipeError:  # the interrupt reached only the parent
             pytest.exit("the run was interrupted")
 
     @pytest.hookimpl(trylast=True)  # after pytest has stopped capturing
