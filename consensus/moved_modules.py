@@ -27,19 +27,24 @@ netsim.peers -> netsim.peers: measures=metrics siege=gossip_attacks siege_report
 netsim.replicas -> netsim.replicas: liars=adversaries
 netsim.results -> netsim.results: beside=comparison_page pictures=png versus=batch_comparison
 node -> consensus: timeline=calendar
-node -> node: carrier=transport_setup parsing=value_parsers
 node -> node.chain: admitting=registration_pow
-node -> node.commands: qr
+node -> node.commands: known_nodes qr
+node -> node.ethereum: abi secp256k1
 node -> node.files: file_changes input=input_files input_files output=output_files output_files
+node -> node.health: lost_files state_catalog
 node -> node.home: config=data_directory layout mounts owner=ownership ownership peer_names settings settings_calls
     settings_file
 node -> node.net: presence
 node -> node.network_spec: constitution=consensus_rules membership network=network_file
-node -> node.runtime: entrypoint portability program=entrypoint questions=worker_rpc shutdown startup
+node -> node.runtime: entrypoint log portability program=entrypoint questions=worker_rpc shutdown startup
     supervision=supervisor supervisor worker_rpc
 node -> node.sessions: naming=id_prefix
+node -> node.sessions.recording: portal_access
 node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner
+node -> node.text: amounts console ordinary_text parsing=value_parsers pasted_text request_fields value_parsers
+node -> node.transport: carrier=setup command_tor transport_setup=setup
 node -> node.wallet: keys=passphrases
+node -> node.web: call_catalog
 node.access.desktops -> node.sharing.workspace: processes
 node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
 node.appliance -> node.alerts: findings
@@ -53,11 +58,10 @@ node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_te
 node.backup -> node.backup.destinations: cache destination digests inventory known=cache listing locks repository
     series=repository snapshots vaults workers
 node.backup -> node.objectstore: places=backends s3
-node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates
-    following=follower news=session_events onsystem=contract_calls session_calls=engine
-    showing=oracle_updates wanted=outbox_rows
-node.chain -> node.chain.execution: accounts evm genesis index receipts spelling=rlp_limits transactions
-    bls_precompiles=evm deferred_imports=evm pairings=evm verbs=worker_protocol view
+node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates following=follower
+    news=session_events onsystem=contract_calls session_calls=engine showing=oracle_updates wanted=outbox_rows
+node.chain -> node.chain.execution: accounts bls_precompiles=evm deferred_imports=evm evm genesis index pairings=evm
+    receipts spelling=rlp_limits transactions verbs=worker_protocol view
 node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=proofs ethereum_traces=traces ethereum_views=views
     rpc=server
 node.chain -> node.chain.voting: governance governance_api governance_calls governed_parameters holders=token_holders
@@ -191,7 +195,7 @@ node.testbed -> node.testbed: as_user=cli_runner booted=systemd_container drill_
 node.tor -> node.testbed: network=tor_network
 node.tor -> node.testbed.doubles: loopback=loopback_tor
 node.tor -> node.tor: beside=blocking publishing=serving
-node.tron -> node: amounts
+node.tron -> node.text: amounts
 node.tron -> node.tor: tor_forwarder=http
 node.tron -> node.tron: answers=responses asking=worker_client sending=outbox service=worker
 node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection event_reader pacing quorum receipts
@@ -200,10 +204,10 @@ node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction ph
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth
 node.web.pages -> node.web.pages: wording=i18n
-node.web.settings -> node.web: forms
 node.web.pages -> node.web.payout_pages: earnings governance payout_requests payout_stages payouts
 node.web.pages -> node.web.session_pages: deleting exporting search session sessions
 node.web.playback -> node.web.playback: tile_feed=recordings
+node.web.settings -> node.web: forms
 node.words -> node.commands.desktop: recording=record
 node.words -> node.commands.getting_started: home=init
 node.words -> node.commands.installation: machines=image releasing=release

@@ -47,7 +47,6 @@ from netsim.results.run import Run, write
 from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import describe_plan, fitted_defaults, from_file, recipe
-from node.console import Console
 from node.exits import UNAVAILABLE, CommandError, UnavailableError, UsageError
 from node.net.leaks import forbid_leaks
 from node.overlay.feeds.entries import LogName
@@ -55,6 +54,7 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
 from node.overlay.replica_protocol.host_messages import Place
 from node.runtime import entrypoint
+from node.text.console import Console
 
 HELD = 0
 BROKE = 1

@@ -18,7 +18,7 @@ from netsim.peers import adversaries
 from netsim.peers.desktops import Desktops
 from netsim.peers.metrics import OverlayMetrics
 from node.network_spec.parameters import DEFAULT_RULES
-from node.value_parsers import suggest
+from node.text.value_parsers import suggest
 
 MINUTE: Final = 60_000
 WEEK: Final = 7 * 24 * 60

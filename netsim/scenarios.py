@@ -44,7 +44,7 @@ from netsim.scenario_kinds import KINDS
 from node.exits import UsageError
 from node.files.input_files import read_input
 from node.network_spec import parameters
-from node.value_parsers import decode_text
+from node.text.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
 

@@ -44,7 +44,7 @@ from node.files.input_files import read_input
 from node.network_spec.parameters import DEFAULT_RULES, NAMES, PARAMETERS, differences, fitted, resolve
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
-from node.value_parsers import decode_text
+from node.text.value_parsers import decode_text
 
 YEAR_S: Final = 365 * 86_400
 HOUR_S: Final = 3_600

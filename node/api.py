@@ -4,7 +4,6 @@ from node.home.data_directory import Home
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.export import ExportRequest, ExportResult, export, preview_excerpt
 from node.proofs.verify import VerifyRequest, VerifyResult, verify
-from node.request_fields import naming_fields
 from node.sessions.recording.observer import RecordResult
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
@@ -12,6 +11,7 @@ from node.sharing.host.observer import IssuedInvitation, ShareResult
 from node.sharing.host.request import ShareRequest
 from node.sharing.host.share import share
 from node.sharing.policies.policy_file import read_policy
+from node.text.request_fields import naming_fields
 from node.wallet.new_home import create_home, unlock_home
 from pipeline.proofs.rights import Right
 

@@ -15,13 +15,13 @@ from typing import Final
 
 from node.commands.invocation import Invocation
 from node.commands.options import CommandParser
-from node.console import Console, shell_word
 from node.exits import CommandError, UsageError
 from node.home import data_directory
 from node.runtime import entrypoint, portability
 from node.runtime.checkout import check_environment
 from node.runtime.shutdown import quit_as_terminate
 from node.runtime.startup import permanent_imports
+from node.text.console import Console, shell_word
 from pipeline.programs import enter
 
 COMMANDS: Final = {

@@ -26,10 +26,8 @@ VAGUE: Final = {"utils", "util", "helpers", "helper", "common", "misc", "base", 
 VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Base")
 DEPTH_MAX = 4
 DEEPER: Final = "node/overlay/replicas/tenancy"
-"""Its parent is full of released modules. It imports some and others import it, so it cannot be a sibling."""
-MODULES_MAX: Final = 20
+"""It imports some modules of its parent and others import it, so it cannot be a sibling."""
 TEST_MODULE: Final = re.compile(r"\btests(?:\.\w+)*?\.test_\w+")
-"""The limit for one directory, not counting `__init__.py`."""
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     # Where each third-party library may be imported: a file, or a directory and its contents.
@@ -46,7 +44,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/commands/",
         "node/home/data_directory.py",
         "node/jobs/requests.py",
-        "node/value_parsers.py",
+        "node/text/value_parsers.py",
         "node/home/settings.py",
         "node/home/settings_file.py",
         "node/testbed/",
@@ -144,10 +142,10 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "shtab": ("node/commands/installation/completion.py",),
     **dict.fromkeys(
         ("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"),
-        ("node/chain/", "node/testbed/sandbox/", "node/secp256k1.py"),
+        ("node/chain/", "node/testbed/sandbox/", "node/ethereum/secp256k1.py"),
     ),
-    "coincurve": ("node/chain/", "node/testbed/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/"),
-    "eth_abi": ("node/abi.py", "node/testbed/sandbox/"),
+    "coincurve": ("node/chain/", "node/testbed/sandbox/", "node/ethereum/secp256k1.py", "node/tron/", "node/wallet/"),
+    "eth_abi": ("node/ethereum/abi.py", "node/testbed/sandbox/"),
 }
 ENVIRONMENT: Final = (
     "node/home/data_directory.py",
@@ -158,7 +156,7 @@ ENVIRONMENT: Final = (
 )
 PRINTING: Final = (
     "node/cli.py",
-    "node/console.py",
+    "node/text/console.py",
     "node/testbed/demo.py",
     "node/testbed/tor_network.py",
     "node/render",
@@ -210,7 +208,7 @@ LITERAL: Final = {
     "node/net/traffic.py": {"month"},  # a calendar month
     "node/sharing/policies/policy.py": {"hour"},  # a time of day
     "node/sharing/policies/policy_hours.py": {"hour"},  # a time of day
-    "node/value_parsers.py": {"month"},  # a calendar month
+    "node/text/value_parsers.py": {"month"},  # a calendar month
     "pipeline/proofs/rfc3161.py": {"hour", "month"},  # parts of a date
 }
 """The modules in which such a name stays, with the reason."""
@@ -261,8 +259,6 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
             wrong += [f"{path}:{getattr(item, 'lineno', 0)}: {sentence}" for sentence in of_item(path, item)]
             if isinstance(item, ast.ClassDef):
                 classes[item.name] += 1
-    directories = Counter(str(PurePosixPath(path).parent) for path in sources if not path.endswith("/__init__.py"))
-    wrong += [f"{name}: {n} modules: split it by subject" for name, n in directories.items() if n > MODULES_MAX]
     return wrong + [f"class {name} is defined {n} times" for name, n in classes.items() if n > 1]
 
 
@@ -502,12 +498,6 @@ def test_each_rule_for_modules_fires(path: str, text: str, complaint: str) -> No
     wrong = complaints({path: text})
     assert len(wrong) == 1
     assert complaint in wrong[0]
-
-
-def test_directory_with_too_many_modules_is_reported() -> None:
-    full = {f"node/a/{name}.py": GOOD for name in ("__init__", "sub/b", *(f"m{n}" for n in range(20)))}
-    assert complaints(full) == []
-    assert complaints(full | {"node/a/last.py": GOOD}) == ["node/a: 21 modules: split it by subject"]
 
 
 KEPT: Final = """

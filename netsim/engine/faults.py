@@ -55,7 +55,7 @@ from netsim.engine.fault_types import (
 from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
-from node.value_parsers import duration
+from node.text.value_parsers import duration
 
 
 class InvalidPlanError(LucidError):

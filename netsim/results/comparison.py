@@ -18,7 +18,7 @@ from netsim.catalogue import SCENARIOS, UnknownScenarioError
 from netsim.engine.faults import without_empty_field
 from netsim.results.lines import SummaryTable
 from node.files.input_files import read_input
-from node.value_parsers import decode_text
+from node.text.value_parsers import decode_text
 
 RESULT_BYTES_MAX: Final = 1 << 28
 COUNTERS: Final = ("network", "facts", "rejected", "affected")

@@ -9,7 +9,6 @@ from math import ceil
 from typing import Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
-from node import value_parsers
 from node.access.calls import apply_changes
 from node.access.desktops.control import apply_withdrawal
 from node.access.devices import (
@@ -30,9 +29,10 @@ from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import check_desktop_account
 from node.exits import CheckFailedError, ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
-from node.request_fields import check_field
 from node.sharing.links.link import DeviceLink
 from node.sharing.links.sign_in_messages import DEVICE_SECRET_BYTES
+from node.text import value_parsers
+from node.text.request_fields import check_field
 from node.wallet.passphrases import PASSPHRASE_BYTES_MIN
 from node.wallet.sign_in_factors import hash_passphrase, new_totp_secret
 from pipeline.clock import wall_ms

@@ -20,8 +20,8 @@ from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
+from node.text.value_parsers import line
 from node.tor.onion import SUFFIX, onion_of
-from node.value_parsers import line
 from pipeline import durable
 from pipeline.proofs.policy import Policy
 

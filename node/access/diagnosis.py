@@ -13,9 +13,9 @@ from node.appliance.access_units import has_outdated_units
 from node.control.client import ask
 from node.exits import CommandError
 from node.home.data_directory import Home
-from node.portal_access import token_file
 from node.sessions.local import LocalSessions
 from node.sessions.recording.disk_space import check_space
+from node.sessions.recording.portal_access import token_file
 from node.sharing.sandbox.bubblewrap import display_warning
 
 

@@ -9,10 +9,10 @@ from node.access.sandbox import desktop_files
 from node.access.visiting.valid_settings import settings_warning
 from node.appliance.access_units import ACCESS_UNIT
 from node.appliance.service import served_home
-from node.console import shell_word
 from node.home.data_directory import Home
 from node.sharing.application.command import application_name
 from node.sharing.links.link import DeviceLink
+from node.text.console import shell_word
 from node.tor.reachability import AddressState
 from pipeline.clock import wall_ms
 

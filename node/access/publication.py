@@ -8,12 +8,11 @@ from typing import Final
 import trio
 
 from node.access.devices import AccessRecord
-from node.command_tor import CommandTor, open_command_tor
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.net.http import NoHttp, send_request
 from node.net.nursery import bare_nursery
+from node.runtime.log import EventLog
 from node.sharing.links.link import ACCESS_PATH, PORT
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX
 from node.tor.interface import OnionService, Tor
@@ -21,6 +20,7 @@ from node.tor.onion import onion_of, reader_key
 from node.tor.process import NoTorProcessError
 from node.tor.reachability import AddressState, Reachability, reachability_of
 from node.tor.socks import DIAL_S, DialFailedError
+from node.transport.command_tor import CommandTor, open_command_tor
 
 RETRY_S: Final = 30.0
 FAREWELL_S: Final = 5.0

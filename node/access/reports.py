@@ -10,9 +10,9 @@ from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
 from node.alerts import Alert, Severity, queue_alert
-from node.console import format_count
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
+from node.text.console import format_count
 
 
 def unlocked_alert(device: AccessDevice) -> Alert:

@@ -17,12 +17,12 @@ from node.access.devices import REFUSALS, AccessDevice, AccessRecord, Factor, de
 from node.access.reports import AccessReports
 from node.access.visiting.endings import unrecordable_refusal
 from node.access.visiting.reserve import RescueReserve
-from node.console import span
 from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
 from node.sharing.links.sign_in_messages import SignIn
 from node.sharing.policies.policy import guest_refusal
-from node.value_parsers import line
+from node.text.console import span
+from node.text.value_parsers import line
 from node.wallet.sign_in_factors import is_passphrase, matching_steps
 
 WRONG: Final = "the link, the password or the code is wrong; a code works only once, so wait for the next one"

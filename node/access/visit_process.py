@@ -34,11 +34,10 @@ with permanent_imports():
     from node.access.visiting.supervision import end_when_idle, wait_for_ending
     from node.access.visiting.valid_settings import settings_warning
     from node.alerts import Alert, queue_alert
-    from node.console import format_time
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
-    from node.log import EventLog
     from node.net.nursery import bare_nursery
+    from node.runtime.log import EventLog
     from node.sessions.device_notes import device_note
     from node.sessions.local import LocalSessions
     from node.sessions.recording.disk_space import NoRecordingSpaceError
@@ -53,6 +52,7 @@ with permanent_imports():
     from node.sharing.host.observer import ShareObserver
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share
+    from node.text.console import format_time
     from node.wallet.child_keys import receive_keys
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights

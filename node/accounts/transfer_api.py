@@ -9,13 +9,13 @@ from typing import Final
 
 from consensus.ids import Address, Millis
 from node.accounts import calls
-from node.amounts import format_coins
 from node.chain.contract_calls import pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
+from node.text.amounts import format_coins
 
 COINS: Final = "coins"
 """The key prefix of transfers in the outbox, the account's durable transaction queue. The caller chooses the rest."""

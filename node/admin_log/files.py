@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from consensus.ids import NO_NETWORK
 from consensus.signing import KeyPair, verify
 from node.admin_log.entries import START_HASH, AdminEntry, decode_entry
-from node.console import shell_word
+from node.text.console import shell_word
 
 _SEGMENT: Final = re.compile(r"[0-9]{12,}\.jsonl")
 _LATEST: Final = re.compile(rb"([0-9]{1,18} [0-9a-f]{64}) ([0-9a-f]{64}) ([0-9a-f]{128})\n")

@@ -8,7 +8,7 @@ import trio
 from consensus.signing import KeyPair
 from node.admin_log.writer import AdminLog
 from node.exits import reason
-from node.log import EventLog
+from node.runtime.log import EventLog
 
 INTERVAL_S: Final = 5.0
 

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis
 from node.alerts import Alert, Severity
 from node.alerts.rules import DAY_MS, HOUR_MS
-from node.console import format_count, span
+from node.text.console import format_count, span
 
 KNOWN_LEAST: Final = 20
 """The minimum number of earlier sessions needed before a duration can count as unusual."""

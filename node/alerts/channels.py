@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
 from node.alerts.desktop import show_on_desktop
-from node.console import format_time
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.settings import AUTO, Config
 from node.net.endpoints import Endpoint
+from node.text.console import format_time
 from pipeline.clock import wall_ms
 
 SILENCE_S: Final = 60.0

@@ -17,8 +17,8 @@ from node.files.failures import clear_failure, report_failure, reporting_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsFollower
-from node.log import EventLog
 from node.net.endpoints import Endpoint
+from node.runtime.log import EventLog
 from pipeline.clock import wall_ms
 
 AT_ONCE_MAX: Final = 100

@@ -16,12 +16,12 @@ import trio
 from node.alerts import Alert, AlertState, Severity, StoredAlert, alert_names, load_alerts, overflow
 from node.alerts.rules import HOUR_MS, RULES
 from node.alerts.weekly_report import WEEKLY
-from node.console import format_count, span
 from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, may_notify_desktop, session_bus
-from node.ordinary_text import clean_line
+from node.text.console import format_count, span
+from node.text.ordinary_text import clean_line
 from pipeline.clock import wall_ms
 
 NOTIFICATIONS_MAX: Final = 3

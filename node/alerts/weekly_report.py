@@ -8,7 +8,7 @@ from typing import Final
 from node.alerts import Alert, AlertState
 from node.alerts.anomalies import PastSession
 from node.alerts.rules import RULES
-from node.console import format_count, size, span
+from node.text.console import format_count, size, span
 
 WANTED_MAX: Final = 3
 WEEKLY: Final = "WeeklyReport"

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from node.console import shell_word
 from node.exits import UnavailableError, UsageError
+from node.text.console import shell_word
 from pipeline.system_packages import install_command
 
 SECTOR: Final = 512

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple, TypedDict
 import consensus
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
-from node.console import shell_word
 from node.exits import UnavailableError, UsageError
 from node.home import mounts
 from node.home.data_directory import Home
@@ -23,6 +22,7 @@ from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
+from node.text.console import shell_word
 from pipeline import durable
 from pipeline.programs import python_command
 from pipeline.system_packages import missing_program

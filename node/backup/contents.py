@@ -15,11 +15,11 @@ from typing import Final
 from zlib import crc32
 
 from consensus.encoding import MalformedError
-from node.console import size
 from node.exits import reason
 from node.sessions.parts import SNAPSHOT_TABLES
 from node.store import Key
 from node.store.rows import decode, encode
+from node.text.console import size
 
 FILE = b"F"
 RECORD = b"S"

@@ -43,7 +43,6 @@ from node.backup.recordings import RecordingBackup
 from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
 from node.backup.reuse.surveys import SurveyCache
 from node.backup.reuse.tables import TableWriter, listing_writer
-from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
@@ -56,6 +55,7 @@ from node.sessions.records import sessions_in, sessions_missing_records
 from node.sessions.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
+from node.text.console import format_count
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.stores import free_bytes

@@ -19,7 +19,6 @@ from node.backup.known_destinations import KnownDestination, known_destinations,
 from node.backup.local_lock import BackupRunningError, erasure_lock
 from node.backup.paths import BackupPaths
 from node.backup.receipts import write_receipt
-from node.console import format_count
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
@@ -32,6 +31,7 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.sessions.trial_restore import UNTIL_REPLACED, is_trial, refuse_in_trial
 from node.store.reading import Reader, has_store
+from node.text.console import format_count
 from node.wallet.vault import Secrets
 
 _UNTIL_REACHED: Final = "the next backup there, or until a running node reaches it"

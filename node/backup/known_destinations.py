@@ -121,7 +121,7 @@ def settings_for(home: Home, config: Config, destination: Destination, location:
 
 def open_known(home: Home, config: Config) -> AbstractContextManager[ObjectStore]:
     """Open one of the `known_destinations`. A remote bucket is reached through tor. Raises CommandError."""
-    from node.transport_setup import open_exit_socks  # slow to import
+    from node.transport.setup import open_exit_socks  # slow to import
 
     return open_destination(config, lambda: open_exit_socks(home, config, lambda _progress: None))
 

@@ -13,8 +13,8 @@ from node.backup.destinations.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.destinations.vaults import vault_names
 from node.backup.destinations.workers import as_finished
 from node.backup.recordings import RecordingBackup
-from node.console import format_count
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
+from node.text.console import format_count
 from pipeline.proofs.manifest import Chunk
 
 

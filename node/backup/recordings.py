@@ -17,7 +17,6 @@ from node.backup.destinations.repository import OVERHEAD, ObjectChangedError, Sn
 from node.backup.destinations.workers import as_finished
 from node.backup.paths import BackupPaths
 from node.backup.reuse.surveys import SAVED_FROM_CHUNKS, SavedSurvey
-from node.console import format_count
 from node.exits import reason
 from node.home import mounts
 from node.home.layout import Journals
@@ -29,6 +28,7 @@ from node.sessions.records import Row
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from node.store.reading import Reader
+from node.text.console import format_count
 from pipeline.proofs.manifest import Chunk
 
 FAULTS_MAX: Final = 100

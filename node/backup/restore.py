@@ -35,7 +35,6 @@ from node.backup.paths import BackupPaths
 from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.recordings import FaultReport
 from node.backup.restore_target import check_vault, prepare_target
-from node.console import format_count, format_time
 from node.exits import UnavailableError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
@@ -51,6 +50,7 @@ from node.store import Put
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import TieredChunks
 from node.store.reading import Reader, has_store, read_only
+from node.text.console import format_count, format_time
 from node.wallet.eras import write
 from node.wallet.vault import Secrets
 from pipeline import durable

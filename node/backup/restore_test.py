@@ -30,7 +30,6 @@ from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.recordings import FaultReport
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
-from node.console import format_count, format_time
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home
@@ -42,6 +41,7 @@ from node.sessions.keys.key_restore_test import check_exported_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions, sessions_in
 from node.store.reading import Reader, has_store, read_only
+from node.text.console import format_count, format_time
 from node.wallet.vault import Secrets, needs_passphrase
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Chunk

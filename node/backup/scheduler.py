@@ -19,7 +19,7 @@ from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource, FileChecks
 from node.exits import CommandError
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets

@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, SessionId, keccak256
 from consensus.rewards.facts import BlockReward, ListCommitment
-from node.abi import encode
 from node.chain.execution.genesis import ADDRESSES, AbiEntry, artefact
 from node.chain.execution.index import EmittedLog
+from node.ethereum.abi import encode
 
 CHUNKS_MOST: Final = 50
 """The maximum number of commitments per call."""

@@ -26,12 +26,12 @@ from node.chain.execution.genesis import BASE_FEE
 from node.chain.execution.transactions import Transaction, read, sign
 from node.chain.executor import Executor, PayloadRefusedError, TransactionAt, WorkerCrashedError
 from node.chain.mempool import DuplicateTransactionError, Mempool
+from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
-from node.log import EventLog
 from node.net.host import Host
 from node.overlay.consensus.agreement import MempoolChanged, PayloadBuilt, PayloadJudged
 from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 
 TOPIC: Final = "transactions"
 MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE

@@ -29,8 +29,8 @@ from node.chain.final_calls import FinalCall, FinalCalls, is_of_session
 from node.chain.follower import Chain
 from node.chain.mempool import DuplicateTransactionError
 from node.chain.outbox_rows import EARLIER_MAX, OUTBOX, WantedCall, read_wanted
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.store import ABSENT, Delete, Key, Put, Store
 
 TRIES: Final = 8

@@ -24,7 +24,7 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.host import Host
 from node.overlay.consensus.agreement import SetPool
-from node.pasted_text import decode_code
+from node.text.pasted_text import decode_code
 
 PREFIX: Final = "lucid-pool:"
 CHECK_BYTES: Final = 8

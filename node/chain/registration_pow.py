@@ -16,9 +16,9 @@ import trio
 from consensus.blocks.actions import Prove
 from consensus.ids import Network, NodeId
 from consensus.members.admission import is_proof
-from node.log import EventLog
 from node.net.host import Host
 from node.overlay.consensus.agreement import ProofFound
+from node.runtime.log import EventLog
 
 NONCE_BYTES: Final = 16
 LOWEST: Final = 19

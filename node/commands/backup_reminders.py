@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from node.console import Console
 from node.exits import CommandError
 from node.home.data_directory import Home
+from node.text.console import Console
 from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:

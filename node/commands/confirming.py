@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from node.amounts import format_amount
 from node.commands.options import CommandParser
-from node.console import Console
 from node.exits import UnavailableError
+from node.text.amounts import format_amount
+from node.text.console import Console
 
 
 def confirm_irreversible(console: Console, lines: Iterable[str], question: str, undone: str, *, yes: bool) -> bool:

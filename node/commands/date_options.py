@@ -5,8 +5,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from node import value_parsers
 from node.commands.options import CommandParser, SingleValue
+from node.text import value_parsers
 
 
 @dataclass(frozen=True, slots=True)

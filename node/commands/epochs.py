@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from node.console import format_time
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
+from node.text.console import format_time
 
 EpochFormatter = Callable[[int], str]
 

@@ -4,11 +4,11 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from node.console import Console
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.network_spec.calls import RELOAD_NETWORK
+from node.text.console import Console
 
 RESTART_S: Final = 60.0
 POLL_S: Final = 0.25

@@ -5,12 +5,12 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from node import value_parsers
 from node.commands import logged
 from node.commands.options import CommandParser
-from node.console import Console
 from node.home import data_directory
 from node.runtime import portability
+from node.text import value_parsers
+from node.text.console import Console
 
 
 class Invocation:

@@ -16,7 +16,6 @@ from typing import Any, Final
 import trio
 
 from node.commands.logged import local_actor, log_job_session
-from node.console import Console
 from node.control.client import ask
 from node.control.server import ControlServer, Request
 from node.exits import CommandError, ErrorId, IdentifiedError
@@ -28,6 +27,7 @@ from node.runtime.shutdown import quit_as_terminate
 from node.runtime.startup import permanent_imports
 from node.sessions.calls import LABEL, SessionTextArguments
 from node.sessions.recording.request import RecordRequest
+from node.text.console import Console
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.programs import enter

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from node.admin_log.details import loggable
 from node.admin_log.unlocked import take_identity
-from node.console import Console
 from node.exits import DONE, NO, CommandError, reason
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
+from node.text.console import Console
 
 if TYPE_CHECKING:
     from consensus.signing import KeyPair

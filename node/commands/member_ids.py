@@ -5,10 +5,10 @@ import re
 from contextlib import suppress
 from typing import Final
 
-from node import value_parsers
 from node.exits import UsageError
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import MemberList, MemberRow
+from node.text import value_parsers
 
 PREFIX_DIGITS: Final = 8
 """The shortest ID prefix that names a node. A shorter one could match a stranger's node by chance."""

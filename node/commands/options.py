@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NoReturn
 
-from node import value_parsers
-from node.console import Console
 from node.exits import MEANINGS, UsageError
 from node.home.data_directory import Home
+from node.text import value_parsers
+from node.text.console import Console
 
 CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 """The function that runs a command and returns its exit code."""

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from typing import Final
 
-from node.console import Console, size
 from node.health.calls import TrafficStatus
 from node.home.data_directory import Home
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of, replication_limits
 from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
+from node.text.console import Console, size
 
 LARGE_NODES: Final = 100
 """A node that joins has not seen its peers yet, so it estimates for the smallest network and for one of this size."""

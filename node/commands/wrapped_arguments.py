@@ -9,8 +9,8 @@ from node.chain import pool_api
 from node.exits import UsageError
 from node.joining.link import is_wrapped_link
 from node.network_spec.network_file import read_file
-from node.pasted_text import decode_code
 from node.sharing.guest.request import read_target
+from node.text.pasted_text import decode_code
 from node.wallet import pairing
 
 

@@ -19,11 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, overload
 
-from node.console import shell_word
 from node.control.declaration import DaemonCall
 from node.exits import CommandError, NotFoundError, UnavailableError, error_from_json
 from node.files.file_lock import is_in_use
 from node.home.data_directory import Home
+from node.text.console import shell_word
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])

@@ -23,10 +23,10 @@ from node.chain.outbox_rows import OUTBOX, read_wanted
 from node.control.server import ControlServer
 from node.exits import CommandError
 from node.home.settings import AUTO
-from node.log import EventLog
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.log import EventLog
 from node.sessions.onchain.anchor_evidence import (
     EVIDENCE,
     NotAnchoredError,

@@ -16,7 +16,6 @@ from consensus.members.tally import Credit, live_ppm, usual_work
 from consensus.params import usual_epochs
 from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
-from node.console import format_time
 from node.daemon.voter_status import finality_status
 from node.health.calls import ChainStatus
 from node.health.own_problem import own_problem
@@ -25,6 +24,7 @@ from node.home.peer_names import PeerNames
 from node.network_spec.calls import CreditBreakdown, EpochCredit, OwnProblem
 from node.overlay.consensus.clocks import Clocks, ClockVerdict
 from node.sessions.calls import ChainStorage
+from node.text.console import format_time
 from pipeline.stores import free_bytes
 
 _QUIET_EPOCHS: Final = 2

@@ -18,7 +18,6 @@ from node.chain.executor import Executor
 from node.chain.follower import TOPIC, Chain
 from node.chain.outbox import Outbox
 from node.control.server import ControlServer
-from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.contacts import read_contacts, with_invited
@@ -36,6 +35,7 @@ from node.overlay.consensus.agreement import participant_rows
 from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
 from node.overlay.feeds.reconcile import ReconcileLimits
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
+from node.runtime.log import EventLog
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.keys.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
 from node.sessions.onchain.anchoring import SessionAnchorer
@@ -46,7 +46,7 @@ from node.sessions.services import StorageServices
 from node.sessions.storage.disk_budget import budgeted_replicas
 from node.store import Key
 from node.tor.interface import Tor
-from node.transport_setup import tron_of
+from node.transport.setup import tron_of
 from node.wallet.eras import EraKeyFiles
 from pipeline.clock import wall_ms
 

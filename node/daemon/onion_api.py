@@ -13,8 +13,8 @@ from consensus.ids import Millis
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.files.failures import clear_failure, report_failure
-from node.log import EventLog
 from node.network_spec import calls
+from node.runtime.log import EventLog
 from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
 

@@ -17,8 +17,8 @@ from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config, check_onion_services, needing_restart
 from node.home.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
 from node.home.settings_file import SettingsEdit, SettingsFollower, settings_version
-from node.log import EventLog
-from node.transport_setup import settings_needing_tor
+from node.runtime.log import EventLog
+from node.transport.setup import settings_needing_tor
 from pipeline import durable
 from pipeline.session import cause
 

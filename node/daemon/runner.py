@@ -38,7 +38,6 @@ from node.files.failures import reporting_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.joining.founding import FoundingApi
-from node.log import EventLog
 from node.moving.switching import finish_move, settle_voting_keys
 from node.net.addresses import AddressBook
 from node.net.multiaddrs import encode_multiaddr
@@ -46,6 +45,7 @@ from node.network_spec.calls import RELOAD_NETWORK, ReloadResult
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
+from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.deletions.queries import needs_cleanup
@@ -57,7 +57,7 @@ from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.policies.policy_file import enclose_saved_policies
 from node.tor.interface import Tor
-from node.transport_setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
+from node.transport.setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
 from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.upkeep.scheduler import OwnStore, UpkeepScheduler
 from node.upkeep.state import SessionCounts, count_sessions

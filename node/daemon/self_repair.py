@@ -19,12 +19,11 @@ import trio
 
 from node.alerts import Alert, Severity, load_alerts, queue_alert
 from node.appliance.notify import extend
-from node.console import format_count, format_time
 from node.exits import CommandError, UnavailableError
 from node.files.failures import clear_failure, load_failures, report_failure, reporting_failure
 from node.home.data_directory import Home
-from node.log import EventLog, error_location
 from node.network_spec.membership import joined_network
+from node.runtime.log import EventLog, error_location
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import redofile
@@ -36,6 +35,7 @@ from node.store.lmdb import owning
 from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_repairs
 from node.store.rows import encode
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files, release_chain_files, replace_database
+from node.text.console import format_count, format_time
 from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command

@@ -14,7 +14,6 @@ from consensus.replicas.placement import REPLICAS
 from node.alerts.state import load_health_state
 from node.backup.calls import BACKUPS
 from node.backup.restores.record_import import RecordImportApi
-from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon import local_status
@@ -23,8 +22,8 @@ from node.daemon.features.store_jobs import StoreJobs
 from node.daemon.local_status import RELEASE
 from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
-from node.log import EventLog
 from node.network_spec.membership import no_network_error
+from node.runtime.log import EventLog
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions import summaries
 from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
@@ -41,6 +40,7 @@ from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sharing.desktop_api import DesktopApi
 from node.sharing.links.link_onion import LinkApi
 from node.tor.interface import Tor
+from node.web.call_catalog import CALLS
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms
 

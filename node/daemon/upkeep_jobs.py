@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 from consensus.ids import Millis
 from node.exits import DONE
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.runtime import entrypoint
+from node.runtime.log import EventLog
 from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
 from node.upkeep.state import count_sessions
 from pipeline.clock import wall_ms
@@ -92,7 +92,7 @@ def _request_timestamps(context: JobContext) -> UpkeepOutcome:
 
 def _back_up(context: JobContext) -> UpkeepOutcome:
     from node.backup.scheduler import back_up_job
-    from node.lost_files import BACKUP_CHECKS
+    from node.health.lost_files import BACKUP_CHECKS
 
     return back_up_job(context.home, context.keys(), context.progress, BACKUP_CHECKS)
 
@@ -105,7 +105,7 @@ def _erase(context: JobContext) -> UpkeepOutcome:
 
 def _check_backups(job: UpkeepJob, context: JobContext) -> UpkeepOutcome:
     from node.backup.scheduler import check_job
-    from node.lost_files import BACKUP_CHECKS
+    from node.health.lost_files import BACKUP_CHECKS
 
     return check_job(context.home, context.keys(), job, context.now(), context.progress, BACKUP_CHECKS)
 

@@ -32,13 +32,13 @@ from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFea
 from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
 from node.joining.sync.install import install_fetched
-from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.host import TABLES, load
 from node.net.swarm import Swarm
 from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.payouts.stages.stage_change import apply_stages
+from node.runtime.log import EventLog
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.open_home import OpenHome
 from node.tor.interface import Tor

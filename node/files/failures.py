@@ -87,6 +87,6 @@ def load_failures(root: Path) -> dict[str, str]:
 
 
 def _log(activity: str, message: str) -> None:
-    from node.log import EventLog  # slow to import
+    from node.runtime.log import EventLog  # slow to import
 
     EventLog().error("work.failed", activity=activity, reason=message)

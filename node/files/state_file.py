@@ -1,7 +1,7 @@
 """The reader of the small files in a data directory. Each kind of file declares what its damage means.
 
 A file that does not exist is an ordinary answer (None). A file that cannot be read or parsed is damaged, and `doctor`
-names it, because node/state_catalog.py lists every declaration.
+names it, because node/health/state_catalog.py lists every declaration.
 """
 
 import os
@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, Generic, TypeVar
 
 from consensus.errors import LucidError
-from node.console import shell_word
 from node.exits import USAGE, UnavailableError, UsageError, reason
+from node.text.console import shell_word
 
 Content_co = TypeVar("Content_co", covariant=True)
 

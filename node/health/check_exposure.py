@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.alerts.findings import Finding
-from node.console import shell_word
 from node.home import ownership
 from node.home.data_directory import Home
+from node.text.console import shell_word
 
 _TABLES: Final = ("tcp", "tcp6", "udp", "udp6", "raw", "raw6")
 _LISTEN: Final = 0x0A

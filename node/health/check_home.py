@@ -20,7 +20,6 @@ from node.backup.last_run import (
     load_failed_checks,
     load_overdue_warning,
 )
-from node.console import format_count, shell_word, size
 from node.control.client import answers, has_process
 from node.exits import CommandError, reason
 from node.files.failures import kind_of
@@ -44,6 +43,7 @@ from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind, is_readable
 from node.store.reading import StoreDamagedError, has_store, read_only
 from node.store.repair_history import describe_failing_disk
+from node.text.console import format_count, shell_word, size
 from node.upkeep.problems import OVERDUE
 from node.wallet.passphrases import VAULT_FROM_BACKUP
 from node.wallet.tpm import unseal
@@ -74,8 +74,8 @@ def folder(home: Home) -> Iterator[Finding]:
 
 def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:
     """Name each damaged state file. For a kind with many damaged files, name the first ones and count the others."""
-    from node.lost_files import find_missing_files
-    from node.state_catalog import STATE_FILES  # imports a part of every feature
+    from node.health.lost_files import find_missing_files
+    from node.health.state_catalog import STATE_FILES  # imports a part of every feature
 
     for kind in (*STATE_FILES, HISTORY):
         messages = [str(error) for error in kind.find_damage(home.path, scan)]
@@ -94,7 +94,7 @@ def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Fi
 
 def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:
     """Check the state files, and compare them with each other."""
-    from node.lost_files import find_losses
+    from node.health.lost_files import find_losses
 
     yield from check_state_files(home, scan)
     yield from (Finding("file.lost", message) for message in find_losses(home))

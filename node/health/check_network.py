@@ -19,7 +19,7 @@ from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier
 from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.interface import SYSTEM_SOCKS, TorOutdatedError, ensure_version, is_private
-from node.transport_setup import read_extra_torrc
+from node.transport.setup import read_extra_torrc
 from pipeline.system_packages import missing_program
 
 ANSWER_S: Final = 5.0

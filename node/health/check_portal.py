@@ -7,7 +7,7 @@ import trio
 
 from node.alerts.findings import Finding
 from node.home.data_directory import Home, pipewire_socket, session_bus
-from node.portal_access import token_file
+from node.sessions.recording.portal_access import token_file
 from pipeline.session import cause
 from pipeline.sources.portal.bus import PortalError, open_bus
 from pipeline.sources.portal.consent import is_forgotten, load_token

@@ -15,7 +15,6 @@ from typing import Final
 
 from node.alerts.findings import Finding
 from node.appliance import service
-from node.console import format_time, size
 from node.exits import CommandError
 from node.files.failures import load_failures
 from node.home.data_directory import Home, display
@@ -25,6 +24,7 @@ from node.sessions.storage.disk_budget import budgeted_replicas, copy_bytes, sha
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.chunks.files import ChunkFiles
 from node.store.compaction import SPARE_BYTES, has_space
+from node.text.console import format_time, size
 from pipeline import stores
 from pipeline.system_packages import install_command, not_installed, packages_with_need
 

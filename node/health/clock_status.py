@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from node.console import format_count, span
 from node.health.calls import ChainStatus
 from node.network_spec.calls import FinalityStatus
+from node.text.console import format_count, span
 
 NAMED_MAX: Final = 3
 """The number of disagreeing members that a message names. It counts the others."""

@@ -5,7 +5,6 @@ from contextlib import suppress
 
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
-from node.console import size
 from node.control.client import (
     PATIENCE_S,
     DaemonStartingError,
@@ -27,6 +26,7 @@ from node.health.status import restart_notice
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.network_spec.membership import read_next_network
+from node.text.console import size
 from node.updates.status import updates
 
 

@@ -10,7 +10,6 @@ from typing import Final
 from consensus.blocks.finality import quorum_overlap, quorum_size
 from consensus.params import RULES_1
 from node.alerts.findings import Finding
-from node.console import format_count, format_time
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
 from node.health.isolation import ISOLATED
@@ -19,6 +18,7 @@ from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import FinalityStatus, RestoreStatus
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import era_start
+from node.text.console import format_count, format_time
 
 _NAMED: Final = 5
 _SINGLE: Final = "only one voter: it should admit two members with `lucid-node network admit ID ID`"

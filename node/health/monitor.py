@@ -27,7 +27,6 @@ from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
 from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.alerts.weekly_report import WEEKLY, report
-from node.console import format_count, format_time, size, span
 from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.files.failures import clear_failure, report_failure
@@ -42,16 +41,17 @@ from node.health.metrics import protection_figures
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.payouts.payrolls.due_file import describe_due
+from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
+from node.text.console import format_count, format_time, size, span
 from node.updates.status import updates
 from node.volunteering.explanations import describe_refusals
 from pipeline.clock import wall_ms
@@ -159,7 +159,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
         alerts += odd
         figures |= measured
     if scan is not None:
-        from node.lost_files import remember_files  # too slow to import for every check
+        from node.health.lost_files import remember_files  # too slow to import for every check
 
         figures = _with_scan(home, figures, scan, scanned) | remember_files(home, before.figures)
     with suppress(CommandError):  # invalid settings or a damaged file, whose alert must still be sent

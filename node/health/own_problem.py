@@ -1,10 +1,10 @@
 """The faults with which a node misjudges its network. Every report states them before anything about the voters."""
 
-from node.console import format_time, size
 from node.health.calls import ChainStatus
 from node.health.check_system import DISK_FULL_BYTES
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.network_spec.calls import OwnProblem
+from node.text.console import format_time, size
 
 
 def own_problem(

@@ -20,7 +20,6 @@ from node.backup.last_run import (
     load_overdue_warning,
     load_shown_status,
 )
-from node.console import format_count, shell_word
 from node.control.client import (
     DaemonStartingError,
     DaemonUnresponsiveError,
@@ -59,6 +58,7 @@ from node.sessions.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declare
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store
+from node.text.console import format_count, shell_word
 from node.upkeep.problems import upkeep_problems
 from node.volunteering.calls import ReplicaHandover
 from node.volunteering.usage import owners_on_disk

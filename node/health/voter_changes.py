@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus.params import RULES_1, RULES_3
-from node.console import format_count, format_time
 from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError
 from node.health.finality import describe_tolerance, describe_wait, name_members, tolerance
@@ -14,6 +13,7 @@ from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import ENDORSE, EndorseArguments, EndorseResult, MemberList, MemberRow, VoteHandover
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
+from node.text.console import format_count, format_time
 from pipeline.clock import wall_ms
 
 POLL_INTERVAL_S: Final = 0.5

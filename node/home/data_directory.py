@@ -13,8 +13,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, cast
 
-from node import value_parsers
-from node.console import shell_word
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.files.failures import FAILURES_DIRECTORY
 from node.files.state_file import OnDamage, StateFile
@@ -23,6 +21,8 @@ from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, validate
 from node.home.settings_text import set_values, template
 from node.runtime import portability
+from node.text import value_parsers
+from node.text.console import shell_word
 from pipeline import durable
 from pipeline.clock import wall_ms
 
@@ -195,9 +195,9 @@ class Home:
     tor = _HomePath("tor")
     """The data directory of the managed tor process."""
     command_tor = _HomePath("tor-commands")
-    """The data directory of the tor that a command starts when the daemon is not running (node/command_tor)."""
+    """The data directory of the tor that a command starts when the daemon is not running (node/transport/command_tor)."""
     portal = _HomePath("portal")
-    """Directory of the tokens with which the desktop remembers the owner's consent (node/portal_access)."""
+    """Directory of the tokens with which the desktop remembers the owner's consent (node/sessions/recording/portal_access)."""
     torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")

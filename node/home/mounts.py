@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.console import shell_word
+from node.text.console import shell_word
 
 FSTAB: Final = Path("/etc/fstab")
 MOUNTED: Final = Path("/proc/self/mounts")

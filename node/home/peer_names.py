@@ -10,8 +10,8 @@ from typing import Final
 
 from node.exits import ErrorId, UsageError, explain_os_errors
 from node.files.state_file import OnDamage, StateFile
-from node.ordinary_text import is_ordinary_line, normalise_text
-from node.value_parsers import line
+from node.text.ordinary_text import is_ordinary_line, normalise_text
+from node.text.value_parsers import line
 from pipeline import durable
 
 ID_DIGITS: Final = 12

@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from node import value_parsers
 from node.exits import UsageError
+from node.text import value_parsers
 
 AUTO: Final = "auto"
 INITIAL_SETTINGS: Final = {"web_listen": "127.0.0.1:8080"}

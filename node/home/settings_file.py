@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from node import value_parsers
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config, check_onion_services, validate
 from node.home.settings_text import set_values, template
+from node.text import value_parsers
 from pipeline import durable
 
 _WRITING: Final = threading.Lock()

@@ -16,8 +16,8 @@ from node.control.client import answers
 from node.exits import CommandError
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
-from node.log import EventLog
-from node.transport_setup import open_exit_socks
+from node.runtime.log import EventLog
+from node.transport.setup import open_exit_socks
 from node.upkeep.hosting import is_hosted
 from node.wallet.passphrases import public_node_id
 from pipeline.clock import wall_ms

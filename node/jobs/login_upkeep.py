@@ -9,8 +9,8 @@ import trio
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.jobs import at_login
-from node.log import EventLog
 from node.net.nursery import bare_nursery
+from node.runtime.log import EventLog
 from node.upkeep.schedule import UpkeepHost, UpkeepJob
 from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes

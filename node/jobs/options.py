@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
-from node import value_parsers
 from node.sessions.recording.request import PICK_WINDOW, SOUNDS
+from node.text import value_parsers
 
 RECORD: Final = "record"
 SHARE: Final = "share"

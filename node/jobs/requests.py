@@ -8,13 +8,13 @@ from typing import Any
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.home.data_directory import display, is_wayland, notify_socket
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
-from node.ordinary_text import validate_text
 from node.sessions.recording.request import PICK_WINDOW, RecordRequest
 from node.sharing.guest.request import ConnectRequest, read_target
 from node.sharing.host.request import ShareRequest
 from node.sharing.invitation import Invitation
 from node.sharing.links.link import DeviceLink, Link
-from node.value_parsers import line
+from node.text.ordinary_text import validate_text
+from node.text.value_parsers import line
 from pipeline.proofs.rights import Right
 
 

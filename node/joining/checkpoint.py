@@ -23,7 +23,6 @@ from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
 from node.chain.execution.rows import ChainRows, MemoryRows
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
@@ -37,6 +36,7 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.storage.store_location import engine
 from node.store import Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
+from node.text.console import format_time
 
 ACCOUNTS_BYTES = 1 << 20
 """The approximate size of one section of accounts."""

@@ -10,7 +10,6 @@ from typing import Final
 import trio
 
 from consensus.encoding import MalformedError
-from node.command_tor import open_command_tor
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
@@ -23,11 +22,12 @@ from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.membership import joined_network, parse_network_file
 from node.network_spec.network_file import FILE_BYTES_MAX, QR_PREFIX, Carrier, combine, open_terms
-from node.pasted_text import has_prefix
+from node.text.pasted_text import has_prefix
+from node.text.value_parsers import decode_message
 from node.tor.dials import OnionDialer
 from node.tor.socks import DialFailedError
 from node.tor.transport import parse_multiaddr
-from node.value_parsers import decode_message
+from node.transport.command_tor import open_command_tor
 from pipeline.clock import wall_ms
 
 TOR_ATTEMPTS: Final = 10

@@ -18,7 +18,7 @@ from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
 from node.network_spec.parameters import DEFAULT_RULES
 from node.network_spec.storage_terms import NO_CHOICE, StorageChoice, first_storage
-from node.transport_setup import own_address
+from node.transport.setup import own_address
 from node.wallet.eras import reset_for_new_network
 from pipeline.clock import wall_ms
 

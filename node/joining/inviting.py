@@ -8,7 +8,7 @@ from node.net.contacts import read_contacts, with_invited
 from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.membership import carrier_of
 from node.network_spec.network_file import Carrier, NetworkTerms
-from node.transport_setup import own_address
+from node.transport.setup import own_address
 
 
 def create_invitation(

@@ -25,7 +25,7 @@ from consensus.history.trusted_block import TrustedBlock
 from node.exits import ErrorId, UsageError
 from node.net import loopback
 from node.network_spec.network_file import QR_PREFIX, Carrier
-from node.pasted_text import find_code, has_prefix
+from node.text.pasted_text import find_code, has_prefix
 from node.tor.onion import BadOnionError, address_of
 from node.tor.transport import multiaddr, parse_multiaddr
 

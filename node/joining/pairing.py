@@ -17,11 +17,11 @@ from node.home.data_directory import Home
 from node.joining.enrolment import FetchedNetwork
 from node.network_spec.membership import load
 from node.network_spec.network_file import open_terms
-from node.ordinary_text import is_ordinary_line, normalise_text
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.store.index import NAME_MAX
-from node.value_parsers import decode_message
+from node.text.ordinary_text import is_ordinary_line, normalise_text
+from node.text.value_parsers import decode_message
 from node.wallet import pairing
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.params import RULES_3
 from consensus.signing import KeyPair
-from node.console import format_time, shell_word
 from node.exits import UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -26,6 +25,7 @@ from node.network_spec.network_file import (
 )
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.network_spec.timeline import era_start
+from node.text.console import format_time, shell_word
 from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:

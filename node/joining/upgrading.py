@@ -17,7 +17,6 @@ from consensus.ids import NodeId
 from consensus.params import RULES_3
 from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
@@ -30,7 +29,8 @@ from node.network_spec.membership import joined_network, load, sign_terms
 from node.network_spec.network_file import Adoption, Amendment, BootstrapNode, NetworkTerms, VoterSignature
 from node.network_spec.storage_terms import NO_CHOICE, StorageChoice
 from node.network_spec.timeline import calendar_of, era_start
-from node.value_parsers import decode_text
+from node.text.console import format_time
+from node.text.value_parsers import decode_text
 from pipeline.clock import wall_ms
 
 NOTICE_ERAS: Final = 2

@@ -11,7 +11,6 @@ from typing import Final
 
 import trio
 
-from node.console import format_count
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, explain_os_errors
 from node.files.failures import load_failures
@@ -44,6 +43,7 @@ from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sessions.storage.tiers import chunks_of
 from node.store import StoreBusyError
 from node.store.reading import has_store
+from node.text.console import format_count
 from pipeline import durable
 from pipeline.stores import NoSpaceError
 

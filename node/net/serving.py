@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from node.log import EventLog, error_location
+from node.runtime.log import EventLog, error_location
 
 BACKLOG: Final = 64
 HANG_UPS: Final = (trio.BrokenResourceError, BrokenPipeError, ConnectionResetError)

@@ -14,9 +14,9 @@ import trio
 
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
-from node.log import EventLog
 from node.overlay.expected_traffic import MONTH_MS
 from node.overlay.replica_protocol.limits import Shedding
+from node.runtime.log import EventLog
 from pipeline import durable
 
 POLL_S: Final = 5

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from node.console import size
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
+from node.text.console import size
 
 OFFICE_REPLICA_BYTES: Final = 2_600_000
 """An hour of office work takes 65 MB (docs/performance.md) in 25 chunks."""

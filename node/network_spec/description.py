@@ -3,11 +3,11 @@
 from dataclasses import fields
 
 from consensus.params import RULES_1
-from node.console import format_time
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.network_file import NetworkTerms, PayingTerms, write_file
 from node.network_spec.stage_revisions import describe_stages
 from node.network_spec.storage_terms import describe_storage
+from node.text.console import format_time
 from node.tron.addresses import format_address
 from pipeline.proofs.manifest import Signed
 

@@ -17,7 +17,7 @@ from node.home.data_directory import Home
 from node.home.settings import AUTO
 from node.network_spec import network_file
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
-from node.value_parsers import decode_text
+from node.text.value_parsers import decode_text
 from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed

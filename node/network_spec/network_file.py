@@ -32,7 +32,7 @@ from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
-from node.pasted_text import decode_base32, decode_code, has_prefix
+from node.text.pasted_text import decode_base32, decode_code, has_prefix
 from pipeline.proofs.manifest import Signed
 
 if TYPE_CHECKING:

@@ -5,13 +5,13 @@ from dataclasses import fields, replace
 from typing import Annotated, Final, TypedDict
 
 from consensus.ids import Millis
-from node.amounts import format_amount
-from node.console import format_time
 from node.control.declaration import Hex, Time
 from node.exits import UsageError
 from node.network_spec.network_file import NetworkTerms, PayingTerms, StagedTerms, period_at, period_start, stages_of
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
 from node.network_spec.stages import PayoutStage
+from node.text.amounts import format_amount
+from node.text.console import format_time
 from node.tron.addresses import format_address
 
 NOTICE_PERIODS_MAX: Final = 24

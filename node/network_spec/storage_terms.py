@@ -6,8 +6,8 @@ from typing import Final
 from consensus.ids import Millis
 from consensus.params import RULES_3
 from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
-from node.console import format_count, format_time, span
 from node.network_spec.network_file import Genesis, NetworkTerms
+from node.text.console import format_count, format_time, span
 
 _YEAR_S: Final = 365 * 86_400
 

@@ -15,9 +15,9 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from node import value_parsers
 from node.exits import UsageError
 from node.files.input_files import read_input
+from node.text import value_parsers
 
 KEYS_FILE_BYTES_MAX: Final = 1 << 16
 _NAMES: Final = {

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
-from node.amounts import TRX, format_amount
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.ethereum.secp256k1 import sign_digest
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
@@ -33,7 +33,7 @@ from node.payouts.calls import (
 )
 from node.payouts.recipients import check_on_tron, check_recipient, code_at, known_accounts
 from node.payouts.transaction_review import transaction_problem_on_tron
-from node.secp256k1 import sign_digest
+from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
 from node.tron.fees import TronFee, fee_of, limit_of, out_of_time

@@ -6,13 +6,13 @@ from enum import StrEnum, auto
 from typing import Final
 
 from consensus.encoding import MalformedError
-from node.console import clock
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_reading import coverage_of
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.sessions.export.coverage import ExcerptCoverage, Span, format_spans, subtract
 from node.sessions.export.playback import Recording
+from node.text.console import clock
 from pipeline.excerpts.container import StreamRanges
 from pipeline.excerpts.content import Excerpt, preview_content
 from pipeline.proofs.link_guests import event_incidents

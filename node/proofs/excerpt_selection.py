@@ -4,11 +4,11 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from node import value_parsers
-from node.console import clock
 from node.exits import ErrorId, UsageError
-from node.request_fields import check_type
 from node.sessions.export.coverage import Span, subtract
+from node.text import value_parsers
+from node.text.console import clock
+from node.text.request_fields import check_type
 
 _OPEN_END: Final = 10**12
 _SHORTEST_MS: Final = 1_000

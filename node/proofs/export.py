@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 from consensus.ids import Digest, SessionId
-from node.console import shell_word
 from node.exits import UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.progress import StageProgress, no_progress
-from node.request_fields import check_choices, check_type
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import first_voters
+from node.text.console import shell_word
+from node.text.request_fields import check_choices, check_type
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.manifest import Opening
 from pipeline.proofs.remarks import Remarks

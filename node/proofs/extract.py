@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
-from node.console import clock
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.files.input_files import open_input
 from node.files.output_files import output
@@ -20,6 +19,7 @@ from node.proofs.recordings import open_recording
 from node.proofs.verify import VerifyRequest, verify_visit_file
 from node.sessions.export.coverage import ExcerptCoverage, format_spans, subtract
 from node.sessions.export.playback import Recording
+from node.text.console import clock
 from pipeline.proofs.manifest import Chunk
 from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.sealing.restore import DamagedChunkError

@@ -5,7 +5,6 @@ import os
 from collections.abc import Callable
 from functools import partial
 
-from node.console import format_time
 from node.exits import CheckFailedError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.proofs.inputs import open_bundle_file, starts_as_bundle
@@ -16,6 +15,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
+from node.text.console import format_time
 from node.wallet.passphrases import passphrase_from_others, unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.archive import chunk_name, entries

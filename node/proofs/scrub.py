@@ -5,7 +5,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from node.backup.last_run import SCRUB, save_check
-from node.console import format_count
 from node.exits import explain_os_errors
 from node.home.data_directory import Home
 from node.proofs import scrub_checks
@@ -14,6 +13,7 @@ from node.proofs.vault_check import check_vault
 from node.sessions import parts
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import is_outdated, open_for_reading
+from node.text.console import format_count
 from node.wallet.passphrases import unlock
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal, get_args
 
 from consensus.ids import NodeId, SessionId
-from node import value_parsers
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import open_input
 from node.home import data_directory
@@ -17,12 +16,13 @@ from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.proofs.progress import StageProgress, no_progress
-from node.request_fields import check_choices, check_field, check_type
 from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
+from node.text import value_parsers
+from node.text.request_fields import check_choices, check_field, check_type
 from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
 from pipeline.proofs.packaging import Unpacked

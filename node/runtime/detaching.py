@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-from node.console import Console
 from node.exits import DONE, UNAVAILABLE
+from node.text.console import Console
 
 
 def detach(console: Console, log: Path) -> Callable[[], None]:

@@ -16,8 +16,8 @@ from typing import Final
 import trio
 
 from consensus.backoff import RetryDelays
-from node.log import EventLog, error_location
 from node.runtime.entrypoint import explain
+from node.runtime.log import EventLog, error_location
 from pipeline.stores import NoSpaceError
 
 PAUSE_S: Final = 1.0

@@ -15,13 +15,12 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import SessionId
-from node.console import clock
 from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
 from node.files.failures import clear_failure, report_failure, reporting_failure
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.net.nursery import bare_nursery
+from node.runtime.log import EventLog
 from node.search.index_files import INDEXING, IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.matching import FOLDING
 from node.search.ocr_check import ocr_state
@@ -32,6 +31,7 @@ from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions
 from node.sessions.storage.tiers import chunks_of
 from node.store.reading import has_store
+from node.text.console import clock
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.child import Child, child

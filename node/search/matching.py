@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from node.exits import ErrorId, UsageError
-from node.ordinary_text import fold_accents, fold_text
+from node.text.ordinary_text import fold_accents, fold_text
 
 FOLDING: Final = 2
 """The version of the rules by which indexed text is folded."""

@@ -15,11 +15,11 @@ from typing import Final
 
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
-from node.console import format_count
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.sessions.backup_destinations import Destination, load_destinations, unlisted_destination
 from node.sessions.id_prefix import name_sessions
+from node.text.console import format_count
 from pipeline import durable
 
 DIRECTORY: Final = "receipts"

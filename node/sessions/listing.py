@@ -13,7 +13,6 @@ from consensus.ids import Millis, SessionId
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
 from node.home.layout import Journals
-from node.ordinary_text import fold_text
 from node.sessions import calls
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
@@ -29,6 +28,7 @@ from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary, overlaps
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import Reader, has_store
+from node.text.ordinary_text import fold_text
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import DeletionJson, deletion_to_json
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
-from node.console import format_time
 from node.sessions import summaries
 from node.sessions.backup_receipts import BackupReceipt, load_receipts, unrecorded_backup_time
 from node.sessions.calls import SessionRow
@@ -20,6 +19,7 @@ from node.sessions.records import all_summary_rows, newest, sessions_in
 from node.sessions.replicas.placement import DOSSIERS, STANDING, stored_replication
 from node.sessions.replicas.replication_status import TOTALS, read_standing, read_totals
 from node.store.reading import Reader
+from node.text.console import format_time
 
 Level = Literal["replicated", "backed_up", "unconfirmed", "unprotected"]
 """`unconfirmed` means that the session is older than a backup that left no receipt."""

@@ -4,12 +4,12 @@ from collections.abc import Awaitable, Callable
 
 from consensus.calendar import Timeline
 from consensus.ids import Digest, Network, SessionId
-from node.log import EventLog
 from node.net.host import Host
 from node.net.presence import Presence
 from node.net.swarm import Swarm
 from node.net.transfer import Readable
 from node.overlay.peer import Peer
+from node.runtime.log import EventLog
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_reader import CatalogReader

@@ -14,7 +14,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from node.exits import ErrorId, UsageError
-from node.pasted_text import decode_code
+from node.text.pasted_text import decode_code
 
 PREFIX: Final = "lucid-visit:"
 TEXT_CHARACTERS_MAX: Final = 4_096

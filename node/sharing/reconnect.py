@@ -25,7 +25,6 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
 from node.sharing.connections.entrance import HELLO_S
 from node.sharing.connections.guests import GuestRefusedError
@@ -46,6 +45,7 @@ from node.sharing.reconnect_grants import (
     SignedAgreement,
     count_join,
 )
+from node.text.console import format_time
 from pipeline.proofs.manifest import Opening, Role
 
 ENTRY: Final = "entry"

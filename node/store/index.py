@@ -48,11 +48,11 @@ from blake3 import blake3
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
 from node.exits import ErrorId, IdentifiedError
-from node.ordinary_text import validate_text
 from node.store.index_entry import KEY_ID_BYTES, Bookmark, ReleasedHold, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
+from node.text.ordinary_text import validate_text
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 if TYPE_CHECKING:

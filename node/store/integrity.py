@@ -14,8 +14,8 @@ from typing import Final
 
 import lmdb
 
-from node.console import shell_word
 from node.store import Key
+from node.text.console import shell_word
 from pipeline.programs import enter, python_command
 
 COMPACTION_REQUEST: Final = "compact"

@@ -15,7 +15,6 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import NodeId
-from node.console import Console, clock
 from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError, UsageError
 from node.health.calls import STATUS, DaemonStatus
@@ -26,6 +25,7 @@ from node.network_spec.network_file import Carrier
 from node.sessions.calls import ANCHORS
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.devnet import Devnet, DevNode, free_port, private_torrc, run_daemon
+from node.text.console import Console, clock
 
 NAMES: Final = ("alice", "bob", "carol", "dave")
 SAMPLE_BYTES: Final = 200_000

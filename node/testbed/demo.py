@@ -25,7 +25,6 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import SessionId
-from node.console import Console, clock, size
 from node.control.client import NoDaemonError
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home, demo_source, display
@@ -36,6 +35,7 @@ from node.sessions.records import load
 from node.store.reading import has_store, read_only
 from node.testbed.cli_runner import ask_in_thread, command, run_command, sealing_signal
 from node.testbed.devnet import POLL_S, Devnet, devnet
+from node.text.console import Console, clock, size
 from pipeline.child import child
 from pipeline.programs import enter, python_command
 from pipeline.proofs.archive import chunk_name, entries

@@ -44,7 +44,7 @@ from node.network_spec.network_file import (
 from node.network_spec.parameters import DEFAULT_RULES, timing_of
 from node.network_spec.storage_terms import NO_CHOICE, first_storage
 from node.testbed.tor_network import NoTorNetworkError, tor_network
-from node.transport_setup import own_address
+from node.transport.setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 from pipeline.child import Child, child

@@ -38,13 +38,13 @@ from node.alerts.channels import WebhookAlert
 from node.appliance.installed_versions import DEFAULT_DIRECTORY, UpdateState, Versions
 from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
 from node.appliance.unit import NAME
-from node.console import Console, clock, size
 from node.control.client import ask
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
 from node.health.calls import STATUS, DaemonStatus
 from node.runtime import entrypoint
 from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer, boot_container
 from node.testbed.tor_network import NoTorNetworkError, tor_network
+from node.text.console import Console, clock, size
 from node.tor.control import TorControl, open_control
 from node.updates import build, debian, systemd_units
 from node.updates.tuf_repository import KEYS, ReleaseRepository, signer

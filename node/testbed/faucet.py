@@ -7,12 +7,12 @@ from typing import Final
 import trio
 
 from consensus.ids import Address
-from node.amounts import TRX
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError
-from node.log import EventLog
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.store import Key
 from node.testbed.doubles.memory_store import MemoryStore
+from node.text.amounts import TRX
 from node.tron import routers, transactions
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState

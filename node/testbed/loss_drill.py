@@ -14,12 +14,12 @@ from typing import Any, Final, Literal
 
 import trio
 
-from node.console import Console, size
 from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError
 from node.health.calls import STATUS
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.devnet import POLL_S, Devnet, run_daemon
+from node.text.console import Console, size
 
 SAMPLE_BYTES: Final = 30_000_000
 """Random bytes stand in for encoded video, since neither compresses."""

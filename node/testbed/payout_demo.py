@@ -25,7 +25,6 @@ import trio
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
 from node.accounts.calls import REWARDS, RewardsArguments
-from node.console import Console, Progress, clock
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
 from node.health.calls import STATUS
@@ -40,6 +39,7 @@ from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon
 from node.testbed.faucet import Faucet, open_faucet
 from node.testbed.sandbox.blocks import MAINNET_HEIGHT
 from node.testbed.sandbox.process import RunningFront, RunningSandbox, sandbox
+from node.text.console import Console, Progress, clock
 from node.tron.addresses import format_address
 from node.tron.transactions import (
     TrxTransfer,

@@ -24,7 +24,6 @@ from typing import Final
 import trio
 
 from node.access.calls import apply_changes
-from node.console import Console, shell_word
 from node.exits import DONE, CheckFailedError, UnavailableError
 from node.home.data_directory import Home, display
 from node.network_spec.network_file import Carrier
@@ -35,6 +34,7 @@ from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, devnet
 from node.testbed.tor_browser import browser_command
 from node.testbed.tor_network import tor_network
+from node.text.console import Console, shell_word
 from pipeline.child import child
 from pipeline.programs import enter
 from pipeline.session import cause

@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node.exits import ErrorId, UsageError
-from node.value_parsers import has_bad_checksum, line
+from node.text.value_parsers import has_bad_checksum, line
 
 PREFIX: Final = b"\x41"
 _DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"

@@ -27,7 +27,7 @@ from consensus.errors import LucidError
 from consensus.ids import Digest
 from consensus.records import Most, Size, pack, unpack
 from node.exits import UnavailableError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.store import ABSENT, Key, Put, Store
 from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.responses import Outcome, OutcomeState

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from consensus.ids import Address
-from node.abi import AbiError, decode
+from node.ethereum.abi import AbiError, decode
 from node.exits import UnavailableError
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator

@@ -17,8 +17,8 @@ from importlib.resources import files
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, keccak256
-from node.abi import AbiError, decode, encode
-from node.amounts import format_amount
+from node.ethereum.abi import AbiError, decode, encode
+from node.text.amounts import format_amount
 from node.tron.addresses import format_address
 from node.tron.transactions import message_digest
 

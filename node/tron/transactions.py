@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, keccak256
-from node.secp256k1 import signer_of_digest
+from node.ethereum.secp256k1 import signer_of_digest
 from node.tron.addresses import PREFIX
 from node.tron.messages import RAW, TRANSACTION, UNREADABLE, message
 

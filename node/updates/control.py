@@ -13,7 +13,7 @@ from node.appliance.unit import EMPTIED, unit
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
-from node.transport_setup import onion_socks_endpoint
+from node.transport.setup import onion_socks_endpoint
 from node.updates import systemd_units
 from node.updates.health_check import HEALTHY_S, ServedAccess, ServedNode
 from node.updates.preferences import request_update

@@ -11,11 +11,11 @@ from consensus.ids import Millis
 from node.alerts import Alert, Severity, queue_alert
 from node.appliance.installed_versions import SOURCE_LOST, Switch, UpdateState, Versions
 from node.appliance.release_info import HOUR_MS, Release, current_platform
-from node.console import format_time
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
 from node.sessions.recording.journal_lock import is_recording
+from node.text.console import format_time
 from node.updates.preferences import UpdatePreferences, load_preferences
 from node.updates.rollback import CheckedNode, settle, switch
 from node.updates.tuf_client import ReleaseSource

@@ -3,9 +3,9 @@
 from typing import Final
 
 from node.backup.last_run import load_backup_status
-from node.console import format_time
 from node.files.failures import activity_for
 from node.home.data_directory import Home
+from node.text.console import format_time
 from node.upkeep.hosting import is_hosted
 from node.upkeep.schedule import OVERDUE_MS, RULES, JobState, UpkeepJob, overdue_work
 from node.upkeep.state import load_upkeep

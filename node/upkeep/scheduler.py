@@ -14,18 +14,18 @@ from consensus.backoff import doubled
 from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import DesktopAlerts
 from node.backup.checks.due import Destinations, find_destinations
-from node.console import span
 from node.exits import CommandError
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsFollower
-from node.log import EventLog
 from node.net.endpoints import Endpoint
 from node.net.nursery import bare_nursery
 from node.runtime.entrypoint import explain
+from node.runtime.log import EventLog
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
-from node.transport_setup import open_exit_socks
+from node.text.console import span
+from node.transport.setup import open_exit_socks
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
 from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from node.console import size
 from node.home.peer_names import ID_DIGITS
+from node.text.console import size
 from node.volunteering.calls import ReplicaHandover
 
 _NAMED: Final = 3

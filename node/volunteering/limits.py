@@ -3,13 +3,13 @@
 from contextlib import suppress
 
 from consensus.ids import NodeId
-from node import value_parsers
 from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
+from node.text import value_parsers
 from node.volunteering.calls import OWNERS
 from node.wallet.passphrases import public_node_id
 

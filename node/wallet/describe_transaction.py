@@ -4,9 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, keccak256
-from node.abi import AbiError, decode, encode
-from node.amounts import format_amount
-from node.console import format_time
+from node.ethereum.abi import AbiError, decode, encode
+from node.text.amounts import format_amount
+from node.text.console import format_time
 from node.tron import transactions
 from node.tron.addresses import format_address
 from node.tron.routers import APPLY_CHANGE, PROPOSE_CHANGE, UNLIMITED, PayoutReason

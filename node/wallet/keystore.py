@@ -48,7 +48,7 @@ def keystore(secret: bytes, address: Address, passphrase: bytes) -> bytes:
 
 def create_account(out: str, passphrase: bytes) -> Address:
     """Generate an account, write its key to a new keystore file, and return its address."""
-    from node.secp256k1 import address_of  # slow to load, and the other account commands do not need it
+    from node.ethereum.secp256k1 import address_of  # slow to load, and the other account commands do not need it
 
     secret = os.urandom(32)
     address = address_of(secret)

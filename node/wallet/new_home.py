@@ -3,12 +3,12 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from node import value_parsers
 from node.admin_log.unlocked import offer_identity
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.settings import INITIAL_SETTINGS
-from node.request_fields import check_type
+from node.text import value_parsers
+from node.text.request_fields import check_type
 from node.wallet.passphrases import long_enough, vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
 

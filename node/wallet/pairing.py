@@ -29,7 +29,7 @@ from consensus.encoding import MalformedError, encode
 from consensus.ids import Millis, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from node.exits import CheckFailedError, UsageError
-from node.pasted_text import decode_code, find_code
+from node.text.pasted_text import decode_code, find_code
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 PREFIX: Final = "lucid-pair:"

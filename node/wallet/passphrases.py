@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import NodeId
-from node import value_parsers
 from node.admin_log.unlocked import offer_identity, offered_identity
-from node.console import Console, is_in_background
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, passphrase_file
 from node.runtime import portability
+from node.text import value_parsers
+from node.text.console import Console, is_in_background
 from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
 
 PASSPHRASE_BYTES_MIN = 8
@@ -31,7 +31,7 @@ VAULT_FROM_BACKUP: Final = "or restore a backup into a new directory and copy it
 
 
 def from_file(name: str) -> bytes:
-    """Return the first line of a file as a passphrase, normalised by node/value_parsers. Raises UsageError."""
+    """Return the first line of a file as a passphrase, normalised by node/text/value_parsers. Raises UsageError."""
     return _in_file(name)[0]
 
 

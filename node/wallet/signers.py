@@ -14,12 +14,12 @@ from typing import Protocol
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
+from node.ethereum.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
+from node.text.value_parsers import line
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import message_digest, txid
-from node.value_parsers import line
 from node.wallet.ledger_device import hides_arguments, ledger
 from node.wallet.passphrases import unlock
 

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypedDict
 
-from node.console import shell_word
 from node.control.schema import json_as
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.text.console import shell_word
 
 TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
 _SCOPES: Final = {"read:sessions", "read:proofs", "read:log", "watch", "operate", "pay"}

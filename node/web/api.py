@@ -20,7 +20,6 @@ from fastapi.responses import HTMLResponse, JSONResponse, Response, StreamingRes
 from fastapi.security import HTTPBearer
 
 from node.alerts.state import load_health_state
-from node.call_catalog import CALLS
 from node.control.declaration import DaemonCall, HttpRoute, NoFields
 from node.exits import CheckFailedError, ErrorId, UsageError
 from node.health.calls import STATUS
@@ -37,6 +36,7 @@ from node.sharing.calls import DESKS
 from node.web import log_api
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
+from node.web.call_catalog import CALLS
 from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream, without_codes
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model

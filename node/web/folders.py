@@ -16,8 +16,8 @@ from node.backup.restores.overview import is_denied, ownership_command
 from node.exits import CommandError
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore
-from node.ordinary_text import is_ordinary_line
-from node.value_parsers import line
+from node.text.ordinary_text import is_ordinary_line
+from node.text.value_parsers import line
 from node.web.forms.refusals import field_error
 from node.web.pages.i18n import translatable
 

@@ -8,7 +8,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.exits import CheckFailedError
-from node.value_parsers import line
+from node.text.value_parsers import line
 from node.web.accounts import LOGIN_S
 from node.web.auth import Form, RateLimitError, accounts, cookie, own_page, visitor
 from node.web.errors import retry_headers, status_of_error

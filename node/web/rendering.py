@@ -11,10 +11,10 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from node.console import clock, shell_word
 from node.home.data_directory import is_desktop_session
 from node.home.peer_names import PeerNames
-from node.ordinary_text import fold_text
+from node.text.console import clock, shell_word
+from node.text.ordinary_text import fold_text
 from node.web.forms.refusals import refusal_of, untranslated
 from node.web.forms.state import FormState, RefusedForm, refused_form
 from node.web.pages.i18n import Localizer, commands, iso, sentence, zone

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from types import ModuleType
 from typing import Final
 
-from node.value_parsers import screen
+from node.text.value_parsers import screen
 from tests.bench.measure import machine
 from tests.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_benchmarks
 

@@ -31,10 +31,10 @@ from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.control.client import NoDaemonError, ask
+from node.ethereum.secp256k1 import address_of
 from node.exits import CommandError
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
-from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from node.testbed.devnet import devnet
 from node.wallet.vault import open_vault

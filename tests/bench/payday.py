@@ -14,9 +14,9 @@ import trio
 
 from consensus.ids import Address, keccak256
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX
 from node.net.nursery import run_concurrently
 from node.testbed.sandbox.process import sandbox
+from node.text.amounts import TRX
 from node.tron.outbox import POLL_S
 from node.tron.responses import OutcomeState
 from node.tron.worker_client import tron

@@ -13,8 +13,8 @@ from consensus.history.trusted_voters import is_shortened, start_at_trusted, vot
 from consensus.params import RULES_1, RULES_2
 from consensus.records import pack
 from consensus.signing import verify_as_is
-from node.console import size
 from node.sessions.onchain.anchor_evidence import add_hand_overs
+from node.text.console import size
 from tests.bench.measure import table
 from tests.consensus.long_history import ERAS_PER_YEAR, LongHistory
 

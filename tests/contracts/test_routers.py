@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest, keccak256
-from node.secp256k1 import sign_digest
+from node.ethereum.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.routers import (

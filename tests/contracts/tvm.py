@@ -7,7 +7,7 @@ from eth.constants import BLANK_ROOT_HASH
 from eth.db.atomic import AtomicDB
 
 from consensus.ids import Address, Digest, keccak256
-from node.secp256k1 import address_of, sign_digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.testbed.sandbox.tvm import CodeRun, run, state_at
 from node.tron.routers import (
     Attestation,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from node.console import clock
+from node.text.console import clock
 from tests.decade.scenario import FULL, decade
 
 

@@ -24,7 +24,6 @@ from node.daemon.wiring import Daemon, build
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.libp2p.swarm import Libp2pSwarm
-from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.loopback import Loopback
@@ -35,6 +34,7 @@ from node.overlay.feeds.logs import EntryCheck
 from node.overlay.machine import Action, Channel, Send, SetTimer
 from node.overlay.peer import Peer
 from node.overlay.replicas.replicate import JOBS
+from node.runtime.log import EventLog
 from node.sessions.open_home import OpenHome
 from node.store import Store
 from node.store.chunks.files import ChunkFiles

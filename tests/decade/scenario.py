@@ -25,7 +25,6 @@ from consensus.ids import Millis, NodeId, SessionId
 from consensus.params import LeaderRule
 from node.daemon.wiring import Daemon
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.network_spec.network_file import (
     TIMINGS,
     BootstrapNode,
@@ -37,6 +36,7 @@ from node.network_spec.network_file import (
     write_file,
 )
 from node.network_spec.timeline import calendar_of
+from node.runtime.log import EventLog
 from node.sessions.open_home import open_for_writing
 from node.sessions.records import load
 from node.store import Store

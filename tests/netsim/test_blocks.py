@@ -21,7 +21,7 @@ from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.worker_protocol import encode_terms
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named
 from tests.node.chain.reward_chain import ACCOUNTS, KEY, ROOTS, SIZE, SPEC, RewardChain

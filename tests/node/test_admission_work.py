@@ -13,8 +13,8 @@ from consensus.blocks.actions import Prove
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.admission import DIFFICULTY_MAX, is_proof
 from node.chain.registration_pow import RegistrationProver
-from node.log import EventLog
 from node.overlay.consensus.agreement import ProofFound
+from node.runtime.log import EventLog
 from tests.system.waiting import PATIENCE_S
 
 NETWORK, ME = Network(b"n" * 32), NodeId(b"m" * 32)

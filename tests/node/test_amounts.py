@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.amounts import format_amount, format_coins
+from node.text.amounts import format_amount, format_coins
 
 
 @pytest.mark.parametrize(

@@ -3,12 +3,12 @@
 import pytest
 import trio
 
-from node.command_tor import CommandTor
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
 from node.tor.interface import TorState, TorStatus
+from node.transport.command_tor import CommandTor
 
 
 class BlockedTor:

@@ -170,5 +170,5 @@ def test_delete_unknown_deletes_only_what_was_confirmed(
     late = max(home.glob("chunks/*/*"))
     before = files_in(home / "chunks")
     late.rename(home / "late")
-    monkeypatch.setattr("node.console.Console.confirm", lambda *_, **__: bool((home / "late").rename(late)))
+    monkeypatch.setattr("node.text.console.Console.confirm", lambda *_, **__: bool((home / "late").rename(late)))
     assert (typed("delete", "--unknown")[0], files_in(home / "chunks")) == (3, before)

@@ -11,8 +11,8 @@ import pytest
 
 from consensus.ids import Millis
 from node.cli import main
-from node.console import Console
-from node.log import EventLog
+from node.runtime.log import EventLog
+from node.text.console import Console
 from pipeline.proofs.manifest import Incident
 from tests.pipeline.sessions import archived, small, told
 

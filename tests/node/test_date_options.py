@@ -7,7 +7,6 @@ from datetime import datetime
 import pytest
 import trio
 
-from node import value_parsers
 from node.cli import main, parser
 from node.exits import UsageError
 from node.home.data_directory import Home
@@ -18,6 +17,7 @@ from node.sessions.listing import Selection, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
 from node.store import Put
+from node.text import value_parsers
 from node.wallet.passphrases import unlock
 from tests.bench.sessions import BEGAN_MS, EVERY_MS, fill
 from tests.node.search.recordings import add_session

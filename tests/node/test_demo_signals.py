@@ -9,8 +9,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from node.commands.desktop.record_terminal import _signals
-from node.console import Console
 from node.testbed.sharing_demo import _end
+from node.text.console import Console
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import pytest
 
 from node.cli import main
 from node.commands.epochs import joined_epoch_formatter
-from node.console import format_time
 from node.home.data_directory import Home
+from node.text.console import format_time
 
 
 @pytest.mark.component

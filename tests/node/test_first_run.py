@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from node.commands.operation.run import _announce
-from node.console import Console
 from node.home.data_directory import Home
 from node.home.settings import INITIAL_SETTINGS
+from node.text.console import Console
 from node.web.accounts import Accounts
 
 

@@ -14,7 +14,6 @@ import trio
 from consensus.ids import Millis, SessionId
 from node.cli import main
 from node.commands.logged import local_actor
-from node.console import format_time
 from node.control.server import ControlServer
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -23,6 +22,7 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.records import load_one
 from node.store import Delete, LegalHoldError
+from node.text.console import format_time
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope
 from tests.node.command_line import Typed, home, passphrase, recorded, typed

@@ -16,7 +16,7 @@ from node.network_spec.membership import joined_network
 from node.network_spec.network_file import PayingTerms, seal_terms, write_file
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
-from node.transport_setup import onion_keys
+from node.transport.setup import onion_keys
 from node.tron.addresses import format_address
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 
 from node.cli import main
-from node.console import Console
 from node.home.data_directory import Home
 from node.sessions.export import proof_page
+from node.text.console import Console
 from node.wallet.handover import passphrase_handover
 from node.wallet.passphrases import unlock
 from node.web.session_pages import exporting

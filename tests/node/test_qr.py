@@ -8,7 +8,7 @@ import segno
 
 from node.commands.desktop.guest_text import print_invitation
 from node.commands.qr import QUIET, render_qr
-from node.console import Console
+from node.text.console import Console
 
 
 def test_rendering_matches_code_module_by_module() -> None:

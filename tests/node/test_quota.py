@@ -11,8 +11,8 @@ import trio
 from consensus.calendar import Timeline
 from consensus.ids import Millis
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import KeepAtMost
+from node.runtime.log import EventLog
 from node.sessions.replicas.quota import POLL_S, StorageAdvertiser
 from node.store.chunks.replicas import RESERVE_BYTES
 

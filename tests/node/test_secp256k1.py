@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from consensus.encoding import MalformedError
-from node import secp256k1
-from node.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
+from node.ethereum import secp256k1
+from node.ethereum.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
 
 GENERATOR_X = 0x79BE667EF9DCBBAC55A06295CE870B07029BFCDB2DCE28D959F2815B16F81798
 NEEDS_COINCURVE = pytest.mark.skipif(not secp256k1.HAS_COINCURVE, reason="coincurve has no wheel for this Python")

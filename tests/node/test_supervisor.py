@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.runtime.supervisor import PAUSE_MAX_S, PAUSE_S, TaskSupervisor
 from pipeline.stores import NoSpaceError
 

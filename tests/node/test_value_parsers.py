@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.amounts import format_amount
-from node.value_parsers import (
+from node.text.amounts import format_amount
+from node.text.value_parsers import (
     account,
     chunk_bytes,
     coins,

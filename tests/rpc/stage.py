@@ -20,7 +20,7 @@ from node.chain.execution.transactions import Transaction, read, sign
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 SPEC: Final = ChainSpec(1_337_000, 1_800_000_000, (), 5)

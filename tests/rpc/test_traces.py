@@ -16,7 +16,7 @@ from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.execution.worker_protocol import encode_terms
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component

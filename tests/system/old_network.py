@@ -23,16 +23,16 @@ from node.chain.execution.evm import Evm
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.chain.follower import MINT_FEE_WEI
+from node.ethereum.secp256k1 import address_of
 from node.home.data_directory import Home
 from node.network_spec import network_file
 from node.network_spec.consensus_rules import chain_law_of, law_of, rules_of
 from node.network_spec.description import text_of
 from node.network_spec.timeline import calendar_of
-from node.secp256k1 import address_of
 from node.sessions.storage.store_location import engine
 from node.store import Put
 from node.store.chainrows import MAP_BYTES, LmdbRows
-from node.transport_setup import own_address
+from node.transport.setup import own_address
 from pipeline.clock import wall_ms
 from tests.consensus.worlds import key
 from tests.reservations import free_port

@@ -10,7 +10,7 @@ import trio
 from PIL import Image
 
 from node.home.data_directory import Home
-from node.portal_access import open_desktop_portal
+from node.sessions.recording.portal_access import open_desktop_portal
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.x11.display import NoDisplayError
 from tests.desktops.desktop import Colour, Desktop

@@ -9,7 +9,7 @@ from node.access import visits
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.login_desktop import SESSION_VARIABLES
 from node.exits import CheckFailedError
-from node.portal_access import token_file
+from node.sessions.recording.portal_access import token_file
 from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import authority

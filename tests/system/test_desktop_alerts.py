@@ -13,11 +13,11 @@ import trio
 from node.alerts import Alert, queue_alert
 from node.commands.getting_started.open_at_login import run_at_login
 from node.commands.operation import alerts
-from node.console import Console
 from node.control.client import answers, stop_daemon
 from node.health.status import failed_work
 from node.home.data_directory import Home, launcher_page
 from node.sharing.indicator.view import ARMING_S
+from node.text.console import Console
 from node.wallet.new_home import create_home
 from pipeline.sources.desktop import virtual_display
 from tests.system import notifications

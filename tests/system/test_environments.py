@@ -17,7 +17,7 @@ from node.tor.blocking import wait_bootstrapped
 from node.tor.interface import UNREACHABLE_ADVICE, ManagedTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport
-from node.transport_setup import tor_mode
+from node.transport.setup import tor_mode
 from pipeline.child import child
 from pipeline.sources import sound
 from pipeline.sources.desktop import virtual_display

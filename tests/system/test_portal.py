@@ -12,7 +12,7 @@ from PIL import Image
 
 from node.health.check_portal import check_portal
 from node.home.data_directory import Home
-from node.portal_access import token_file
+from node.sessions.recording.portal_access import token_file
 from pipeline.sources.capture import CaptureView, screen_size
 from pipeline.sources.portal import dialog, libpipewire, session
 from pipeline.sources.portal.bus import PortalError

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from node.portal_access import token_file
+from node.sessions.recording.portal_access import token_file
 from pipeline.sources.portal import monitors, session
 from pipeline.sources.portal.consent import store_token
 from pipeline.sources.portal.layout import PortalStream

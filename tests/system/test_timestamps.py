@@ -16,10 +16,10 @@ import pytest
 
 from node.cli import main
 from node.commands.desktop.timestamps import ask_once
-from node.console import Console
 from node.home.data_directory import Home
 from node.sessions.timestamps.files import TimestampFiles
 from node.sessions.timestamps.stamper import pending_jobs
+from node.text.console import Console
 from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.upkeep.schedule import UpkeepHost, UpkeepJob

@@ -16,9 +16,9 @@ from typing import Final
 
 import trio
 
-from node.console import size
 from node.exits import UnavailableError
 from node.sharing.sandbox.bubblewrap import GUEST_HOME
+from node.text.console import size
 
 DEFAULT_LIMIT_BYTES: Final = 10 * 10**9
 SPARED_BYTES: Final = 10**9

@@ -5,7 +5,6 @@ from math import inf
 from typing import Literal, TypeVar
 
 from consensus.ids import NodeId
-from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
 from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes
 from node.access.devices import AccessDevice, DeviceDesktop, Factor, change_refusal, editing, keeps_former_desktop
@@ -15,6 +14,7 @@ from node.control.client import ask
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import Level
+from node.text import value_parsers
 from pipeline.clock import wall_ms
 from pipeline.proofs.rights import Right, known_rights
 

@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from typing import Final
 
 from node.access.devices import AccessDevice
-from node.console import size
 from node.exits import UnavailableError, reason
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
 from node.store.chunks.files import RESERVE_BYTES, file_size
+from node.text.console import size
 from pipeline.stores import free_bytes
 
 RESCUE_BYTES: Final = 192 << 20

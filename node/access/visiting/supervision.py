@@ -7,8 +7,8 @@ import trio
 
 from node.access.visiting.endings import RESCUE_OVER, UNANSWERED
 from node.access.visiting.reserve import RESCUE_S
-from node.console import span
 from node.sharing.host.desktop import POLICY_S, SharedDesktop
+from node.text.console import span
 
 IDLE_WARNING_S: Final = 60
 

@@ -6,10 +6,10 @@ from typing import Final, TypedDict
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS, load_backup_status, load_failed_checks
-from node.console import format_count, format_time
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
 from node.sessions.backup_destinations import cache_folder
+from node.text.console import format_count, format_time
 
 COVERAGE_DAYS: Final = 30
 RESULT_FILE: Final = "last-check"

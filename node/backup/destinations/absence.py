@@ -9,12 +9,12 @@ from node.backup.last_run import load_failed_checks, save_check
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
 from node.backup.receipts import limit_receipt, shares_disk
-from node.console import shell_word
 from node.exits import ErrorId, UnavailableError
 from node.home import disks
 from node.objectstore.backends import ObjectStore
 from node.sessions.backup_destinations import Destination
 from node.sessions.backup_receipts import load_receipts
+from node.text.console import shell_word
 
 
 class AbsentDisk(NamedTuple):

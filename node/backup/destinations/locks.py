@@ -26,10 +26,10 @@ from typing import Final
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
 from node.backup.destinations.repository import ObjectChangedError
-from node.console import format_time
 from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
+from node.text.console import format_time
 from pipeline.clock import wall_ms
 
 RENEW_S: Final = 300.0

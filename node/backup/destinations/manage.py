@@ -18,13 +18,13 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
 from node.objectstore.backends import ObjectStore
-from node.ordinary_text import InvalidTextError, validate_text
 from node.sessions.backup_destinations import Destination, new_destination, save_destinations, with_destination
 from node.sessions.backup_receipts import BackupReceipt, load_receipts, possible_copies
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.store.reading import has_store
+from node.text.ordinary_text import InvalidTextError, validate_text
 
 NAME_MAX: Final = 64
 _SELECTING: Final = ("backup_to", "backup_keys_file", "backup_region", "backup_addressing", "backup_append_only")

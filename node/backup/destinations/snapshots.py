@@ -11,9 +11,9 @@ from node.backup.destinations.inventory import Coverage
 from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.destinations.workers import in_order
-from node.console import format_count, format_time
 from node.exits import UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
+from node.text.console import format_count, format_time
 from node.wallet.vault import Secrets
 
 COMPARED_MAX: Final = 100

@@ -29,7 +29,6 @@ from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restore import ChunkLocator, create_parents
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.session_rows import MissingRows
-from node.console import format_count
 from node.control.declaration import NoFields
 from node.exits import UnavailableError, explain_os_errors
 from node.home.data_directory import Home
@@ -44,6 +43,7 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
 from node.sessions.storage.tiers import chunks_of
 from node.store.reading import has_store
+from node.text.console import format_count
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.clock import wall_ms

@@ -10,9 +10,9 @@ from node.backup.destinations.inventory import Coverage
 from node.backup.destinations.origin import read_origin
 from node.backup.destinations.repository import SnapshotSeries
 from node.backup.destinations.snapshots import SnapshotCatalog, choose
-from node.console import format_count, format_time, shell_word
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.text.console import format_count, format_time, shell_word
 from node.wallet.vault import Secrets
 
 

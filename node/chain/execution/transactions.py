@@ -14,7 +14,7 @@ from consensus.ids import Address, keccak256
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES
 from node.chain.execution.rlp_limits import decode_rlp, encode_rlp
 from node.chain.outbox_rows import BYTES_MAX
-from node.secp256k1 import sign_digest, signer_of_digest
+from node.ethereum.secp256k1 import sign_digest, signer_of_digest
 
 TIP_WEI: Final = 1
 """The priority fee on our transactions."""

@@ -28,10 +28,10 @@ from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as
 from node.chain.jsonrpc.websocket import serve_websocket
 from node.chain.mempool import DuplicateTransactionError
 from node.exits import UnavailableError
-from node.log import EventLog
 from node.net.endpoints import LOCAL_HOSTS
 from node.net.http import HttpConnection
 from node.net.serving import ConnectionServer
+from node.runtime.log import EventLog
 
 BODY_BYTES_MAX: Final = 5 << 20
 BATCH_MAX: Final = 1_000

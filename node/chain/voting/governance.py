@@ -11,12 +11,12 @@ from enum import IntEnum
 from typing import Any, NamedTuple, Protocol, TypedDict
 
 from consensus.ids import Address, Digest, keccak256
-from node.abi import decode
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import ADDRESSES, artefact
 from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import number_of
 from node.chain.voting.governance_calls import ProposedChange
+from node.ethereum.abi import decode
 from node.exits import UnavailableError
 
 

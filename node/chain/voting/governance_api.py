@@ -13,7 +13,6 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, Millis, keccak256
-from node.amounts import format_coins
 from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import ADDRESSES, ContractSet
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
@@ -40,10 +39,11 @@ from node.chain.voting.governance import (
     voters,
 )
 from node.chain.voting.governed_parameters import describe_parameters, find_parameter, value_problem
-from node.console import format_time
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.text.amounts import format_coins
+from node.text.console import format_time
 
 GOVERNANCE: Final = "governance"
 """The prefix of the outbox keys of these transactions. The rest of the key is the hash of the call data."""

@@ -5,9 +5,9 @@ from functools import partial
 from importlib import import_module
 
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home, passphrase_file
+from node.text.console import Console
 
 _COMMANDS = (
     ("on", "turn access on, now and after each boot, and add a first device", "setup"),
@@ -38,7 +38,7 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
 
     from node.access.listener import serve_access
     from node.jobs.locked_keys import reporting_locked_keys
-    from node.log import EventLog
+    from node.runtime.log import EventLog
     from node.wallet.passphrases import passphrase_of, vault_bytes
 
     home.check()

@@ -6,17 +6,17 @@ from math import inf
 from typing import Final
 
 from consensus.ids import NodeId
-from node import value_parsers
 from node.access.actions import DeviceRequest
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.managing.changes import DeviceChange, parse_idle_limit
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.commands.desktop.policy import load_policy
 from node.commands.options import CommandParser, SingleValue
-from node.console import Console
 from node.exits import UsageError
 from node.sharing.connections.guest_rights import Level
 from node.sharing.host.request import ADMISSIONS
+from node.text import value_parsers
+from node.text.console import Console
 from node.wallet.passphrases import from_file
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 

@@ -7,7 +7,6 @@ from typing import Final
 
 import trio
 
-from node import value_parsers
 from node.access.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.desktops.control import restart_desktop
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
@@ -28,12 +27,13 @@ from node.commands.access.device_options import add_changeable_options, read_dev
 from node.commands.confirming import add_yes
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.commands.qr import render_qr
-from node.console import Console, format_time, shell_word, size, span
 from node.exits import DONE, NO, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sharing.links.link import DeviceLink
 from node.sharing.running_share import RunningShare
+from node.text import value_parsers
+from node.text.console import Console, format_time, shell_word, size, span
 from node.tor.reachability import AddressState
 from node.wallet.sign_in_factors import otpauth
 from pipeline.clock import wall_ms

@@ -2,12 +2,12 @@
 
 import argparse
 
-from node import value_parsers
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, shell_word
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.sharing.guest.machines import remove_machine, save_machine, saved_machines
+from node.text import value_parsers
+from node.text.console import Console, shell_word
 
 
 def run_list(_args: argparse.Namespace, home: Home, console: Console) -> int:

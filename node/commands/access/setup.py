@@ -9,7 +9,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node import value_parsers
 from node.access.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
 from node.access.calls import apply_changes
 from node.access.devices import load_record
@@ -21,10 +20,11 @@ from node.commands.access.device_options import add_device_options, read_device_
 from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets
 from node.commands.getting_started.init import BACK_UP_KEYS
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_time
 from node.exits import DONE, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.ownership import as_owner
+from node.text import value_parsers
+from node.text.console import Console, format_time
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 from pipeline.programs import python_command

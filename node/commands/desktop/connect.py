@@ -8,11 +8,9 @@ from functools import partial
 
 import trio
 
-from node import value_parsers
 from node.commands.desktop.job_options import add_job_options
 from node.commands.getting_started.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, logged
-from node.console import Console, shell_word
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
@@ -23,6 +21,8 @@ from node.sharing.guest.request import ConnectRequest, GrantAccess, read_target
 from node.sharing.invitation import MESSAGE_BYTES_MAX, Invitation
 from node.sharing.links.link import DeviceLink, Link
 from node.sharing.reconnect_grants import Agreements, list_grants, select_grant
+from node.text import value_parsers
+from node.text.console import Console, shell_word
 from node.wallet.passphrases import passphrase_from_others
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms

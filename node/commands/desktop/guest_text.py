@@ -4,7 +4,7 @@ from functools import partial
 from typing import Final
 
 from node.commands.qr import render_qr
-from node.console import Console, span
+from node.text.console import Console, span
 from node.tor.reachability import AddressState
 
 STATES: Final = {

@@ -2,13 +2,13 @@
 
 import argparse
 
+from node.commands.known_nodes import find_node
 from node.commands.member_ids import id_prefix
 from node.commands.options import CommandParser, logged
-from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.known_nodes import find_node
+from node.text.console import Console
 
 
 def name(args: argparse.Namespace, home: Home, console: Console) -> int:

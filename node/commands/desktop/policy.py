@@ -4,12 +4,12 @@ import argparse
 
 from consensus.ids import NodeId
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.network_spec.membership import network_of
 from node.sharing.policies.policy import UNRESTRICTED, describe_policy
 from node.sharing.policies.policy_file import narrow_policy, parsed_entries, read_policy
+from node.text.console import Console
 from pipeline.proofs.policy import Policy, policy_digest
 
 

@@ -6,18 +6,18 @@ from functools import partial
 
 import trio
 
-from node import value_parsers
 from node.commands.backup_reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.record_terminal import RecordTerminal
 from node.commands.options import CommandParser, SingleValue, logged
-from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home, display
 from node.jobs.options import RECORD
 from node.sessions.recording.pause_control import PAUSE, RESUME, request_state, wait_for_video
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
+from node.text import value_parsers
+from node.text.console import Console
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 

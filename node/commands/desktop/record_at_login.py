@@ -8,7 +8,6 @@ from functools import partial
 import trio
 
 from node.commands.desktop.record_terminal import RecordTerminal
-from node.console import Console
 from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.jobs import at_login
@@ -18,6 +17,7 @@ from node.runtime import entrypoint
 from node.sessions.recording.record import record
 from node.sessions.recording.recorder import Recorder, RecordingInput
 from node.sessions.recording.request import RecordRequest
+from node.text.console import Console
 
 
 def run_at_login(choice: str, request: RecordRequest, passphrase_file: str | None, home: Home, console: Console) -> int:

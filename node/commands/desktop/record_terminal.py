@@ -12,13 +12,13 @@ import trio
 from consensus.ids import SessionId
 from node.commands.desktop.recover import erase_expired, print_cleanup, print_closed
 from node.commands.desktop.timestamps import print_hint, warn_of_missing
-from node.console import Console, clock, format_count, size
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home
 from node.runtime.shutdown import is_ignored, terminal_signals, wait_disconnected
 from node.sessions.recording.observer import RecordObserver, RecordResult
 from node.sessions.recording.recorder import Recorder, RecordingInput, RecordingStats
 from node.sessions.recording.recovery import Cleanup
+from node.text.console import Console, clock, format_count, size
 from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest

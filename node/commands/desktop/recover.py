@@ -8,13 +8,13 @@ import trio
 
 from consensus.errors import LucidError
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_count
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import format_orphan_notice
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.recovery import Cleanup, DamagedStore, apply_retention, recover
 from node.sessions.storage.orphans import orphans_json
+from node.text.console import Console, format_count
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents

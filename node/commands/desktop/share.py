@@ -8,7 +8,6 @@ from pathlib import Path
 
 import trio
 
-from node import value_parsers
 from node.commands.backup_reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.policy import policy_from_options
@@ -17,12 +16,13 @@ from node.commands.desktop.share_terminal import ShareTerminal
 from node.commands.desktop.timestamps import ask_once
 from node.commands.getting_started.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, SingleValue, logged
-from node.console import Console
 from node.home.data_directory import Home
 from node.jobs.options import SHARE
 from node.runtime.detaching import detach
 from node.sharing.host.request import ADMISSIONS, INVITATION_S, ShareRequest
 from node.sharing.host.share import share
+from node.text import value_parsers
+from node.text.console import Console
 from node.wallet.vault import Secrets
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 

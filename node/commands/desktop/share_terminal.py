@@ -12,7 +12,6 @@ import trio
 from consensus.ids import NodeId, SessionId
 from node.commands.desktop.guest_text import STATES, describe_link, format_code_question, print_invitation
 from node.commands.desktop.record_terminal import RecordTerminal, status_line
-from node.console import Console, clock, format_time, is_in_background, size
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
@@ -23,6 +22,7 @@ from node.sharing.connections.guests import LinkGuest
 from node.sharing.host.command_log import log_host_command
 from node.sharing.host.host_commands import REFUSED, HostCommand, HostCommandHandler, parse_command
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
+from node.text.console import Console, clock, format_time, is_in_background, size
 from node.tor.reachability import AddressState, Reachability
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 

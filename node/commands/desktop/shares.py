@@ -11,7 +11,6 @@ import trio
 
 from node.commands.desktop.guest_text import STATES, describe_link, format_code_question, print_invitation
 from node.commands.options import CommandHandler, CommandParser, SingleValue, logged, not_logged
-from node.console import Console, format_count, format_time
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
@@ -21,6 +20,7 @@ from node.sharing.desktop_api import list_desktops
 from node.sharing.host.calls import InvitationText
 from node.sharing.host.host_commands import ONCE
 from node.sharing.running_share import RunningShare
+from node.text.console import Console, format_count, format_time
 from pipeline.clock import wall_ms
 from pipeline.proofs.rights import RIGHT_NAMES
 

@@ -9,12 +9,12 @@ from urllib.parse import urlsplit
 import trio
 
 from node.commands.options import SESSION_HELP, CommandParser, logged
-from node.console import Console, format_count, is_in_background
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.recording.failures import explained_failures
 from node.sessions.timestamps.files import TimestampFiles
+from node.text.console import Console, format_count, is_in_background
 
 if TYPE_CHECKING:
     from node.sessions.timestamps.stamper import StampingResult

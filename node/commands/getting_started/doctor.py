@@ -9,7 +9,6 @@ from typing import Final
 
 from node.alerts.findings import Check
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
 from node.health.check_home import all_records
@@ -20,6 +19,7 @@ from node.proofs.vault_check import vault_and_keys
 from node.search.ocr_check import check_ocr
 from node.sessions.keys.key_restore_test import load_key_test
 from node.sessions.protection import describe_totals
+from node.text.console import Console, format_time
 
 _LIMITS: Final = {
     "home and settings": ": the settings in config.toml are valid, and all others have their defaults",

@@ -3,17 +3,17 @@
 import argparse
 from typing import TYPE_CHECKING, Final
 
-from node import value_parsers
 from node.commands.operation.network import advise_admission, choose_quota, open_source, warn_of_offer
 from node.commands.options import CommandParser, logged
 from node.commands.storage.keys import print_keys
 from node.commands.traffic_text import show_expected_traffic
-from node.console import Console
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.joining.initialising import InitRequest, init_node
 from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.storage_terms import explain_storage, storage_fields
+from node.text import value_parsers
+from node.text.console import Console
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, unlock
 from node.wallet.vault import Secrets

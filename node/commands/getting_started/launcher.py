@@ -19,7 +19,6 @@ import trio
 
 from node.appliance.desktop_entry import install_entry, remove_entry
 from node.commands.options import CommandParser, SingleValue, logged
-from node.console import Console
 from node.control.client import answers, stop_daemon
 from node.exits import DONE, CommandError, UnavailableError, reason
 from node.home import data_directory
@@ -27,6 +26,7 @@ from node.home.data_directory import Home
 from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
+from node.text.console import Console
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase

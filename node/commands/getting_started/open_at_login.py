@@ -8,7 +8,6 @@ import trio
 
 from node.alerts.desktop import DesktopAlerts
 from node.commands.backup_reminders import describe_login_start
-from node.console import Console
 from node.control.client import answers
 from node.exits import DONE, NO, CommandError
 from node.health.calls import STATUS
@@ -18,6 +17,7 @@ from node.jobs import start_at_login
 from node.jobs.at_login import ask_at_login, wait_for_logout
 from node.jobs.locked_keys import alert_locked_keys, is_upkeep_running, note_locked_keys
 from node.net.nursery import bare_nursery
+from node.text.console import Console
 from node.web.setup.background import BackgroundDaemon
 
 POLL_S: Final = 5.0

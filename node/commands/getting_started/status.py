@@ -6,12 +6,10 @@ from typing import Final
 
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
-from node.amounts import format_coins
 from node.backup.checks.results import describe_check
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser, not_logged
 from node.commands.traffic_text import traffic_lines
-from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE, USAGE
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
@@ -37,6 +35,8 @@ from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_
 from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.compaction import should_compact
+from node.text.amounts import format_coins
+from node.text.console import Console, format_count, format_time, size
 from node.volunteering.explanations import describe_handover, describe_refusals
 
 LOW_BYTES: Final = 1_000_000_000

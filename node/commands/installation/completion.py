@@ -11,9 +11,9 @@ import shtab
 
 from node.commands.installation import man_pages
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.exits import DONE, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.text.console import Console
 from pipeline import durable
 
 PATHS: Final = {

@@ -10,9 +10,7 @@ from typing import Final
 import trio
 
 from consensus.replicas.placement import REPLICAS
-from node import value_parsers
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, shell_word
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import params_of
@@ -22,6 +20,8 @@ from node.testbed import trial
 from node.testbed.club import club
 from node.testbed.devnet import NETWORK_FILE, POLL_S, Devnet, devnet
 from node.testbed.loss_drill import drill
+from node.text import value_parsers
+from node.text.console import Console, shell_word
 from pipeline.session import cause
 
 NODES: Final = 5

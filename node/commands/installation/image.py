@@ -9,20 +9,20 @@ from pathlib import Path
 from typing import Final
 
 import consensus
-from node import value_parsers
 from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key, write_seed
 from node.appliance.firstboot import FirstDevice
 from node.appliance.oci import image
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, size
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.credit_limit import CREDIT_LIMIT, explain_offer
 from node.network_spec.membership import load
+from node.text import value_parsers
+from node.text.console import Console, size
+from node.text.value_parsers import decode_text, line, zone_name
 from node.updates import debian
-from node.value_parsers import decode_text, line, zone_name
 from node.wallet.passphrases import read_other_passphrase
 
 FILE_BYTES_MAX: Final = 4 << 20

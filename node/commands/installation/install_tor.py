@@ -5,9 +5,9 @@ import argparse
 from node.appliance import tor_package
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.exits import DONE, NO
 from node.home.data_directory import Home
+from node.text.console import Console
 from node.tor.interface import VERSION_PUBLIC
 
 

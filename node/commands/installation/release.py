@@ -12,15 +12,16 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from node import value_parsers
 from node.commands.installation import man_pages
 from node.commands.operation.update import wheel_progress
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, format_time, shell_word
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
+from node.text import value_parsers
+from node.text.console import Console, format_time, shell_word
+from node.text.value_parsers import key as read_key
 from node.updates import debian
 from node.updates.publishing import (
     STAGES,
@@ -33,7 +34,6 @@ from node.updates.publishing import (
     withdraw_release,
 )
 from node.updates.tuf_repository import ReleaseRepository, public, signer
-from node.value_parsers import key as read_key
 from node.wallet.passphrases import new_passphrase, open_data
 
 VAULT_BYTES_MAX: Final = 1 << 20

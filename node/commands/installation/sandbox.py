@@ -11,15 +11,15 @@ from typing import Final, TypeVar
 
 import trio
 
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.exits import DONE, CommandError, UnavailableError, UsageError, reason
 from node.home.data_directory import Home
 from node.testbed.faucet import Faucet, open_faucet
 from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT
 from node.testbed.sandbox.server import SandboxUrls, serve_sandbox
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console
 from node.tron.addresses import format_address, parse_recipient
 from pipeline.session import cause
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from node.console import Console, Progress
 from node.proofs.progress import StageProgress
+from node.text.console import Console, Progress
 
 _EXTENSIONS: Final = {
     "a tar archive": ".tar",

@@ -8,7 +8,6 @@ from node.backup.calls import BACKUPS, BackupsArguments, ErasureRow
 from node.commands.confirming import add_yes
 from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
-from node.console import Console, format_count, format_time, size
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
@@ -29,6 +28,7 @@ from node.sessions.deletions.remains import ENCRYPTED_COPY, Remainder, find_rema
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
 from node.sessions.trial_restore import is_trial
+from node.text.console import Console, format_count, format_time, size
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from node.console import Console, format_time
 from node.sessions.export.coverage import ExcerptCoverage, format_spans
+from node.text.console import Console, format_time
 from pipeline.stream import Stream
 
 if TYPE_CHECKING:

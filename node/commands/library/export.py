@@ -5,11 +5,9 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
 from node.commands.library.excerpt_text import print_plan
 from node.commands.options import SESSION_HELP, CommandParser, logged
-from node.console import Console, shell_word, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
@@ -17,6 +15,8 @@ from node.proofs.export import ExportRequest, ExportResult, export, is_page_name
 from node.sessions.export.coverage import Span, format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
+from node.text import value_parsers
+from node.text.console import Console, shell_word, size
 from pipeline.stream import Stream
 
 

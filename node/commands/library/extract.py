@@ -7,16 +7,16 @@ import sys
 from dataclasses import replace
 from typing import Final
 
-from node import value_parsers
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
 from node.commands.library.excerpt_text import print_coverage
 from node.commands.options import CommandParser, logged
 from node.commands.storage.restore import fetch_session
-from node.console import Console, clock, format_count, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.extract import ExtractRequest, ExtractResult, extract
 from node.proofs.inputs import check_bundle_exists
+from node.text import value_parsers
+from node.text.console import Console, clock, format_count, size
 from pipeline.stream import Stream
 from pipeline.video.sharp import TileReport
 

@@ -5,7 +5,6 @@ from collections.abc import Callable
 
 from node.commands.library.session_filters import add_filters, has_filters, is_changeable, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
-from node.console import Console, format_count
 from node.exits import DONE, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sessions.backup_destinations import load_destinations
@@ -25,6 +24,7 @@ from node.sessions.calls import (
 )
 from node.sessions.id_prefix import is_id_prefix
 from node.sessions.local_fallback import NodeCaller
+from node.text.console import Console, format_count
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -3,8 +3,8 @@
 from node.admin_log.files import LogPosition
 from node.admin_log.verification import AdminLogVerdict
 from node.commands.library.visit_files import headline
-from node.console import Console, format_count, format_time, span
 from node.proofs.verify import LogVerification, VerifyRequest
+from node.text.console import Console, format_count, format_time, span
 
 
 def print_log_verdict(request: VerifyRequest, result: LogVerification, console: Console) -> None:

@@ -5,7 +5,6 @@ from typing import Final
 
 from node.admin_log.files import LogFiles
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, format_count, size
 from node.exits import DONE, NO, UNAVAILABLE
 from node.home.data_directory import Home
 from node.proofs.scrub import ScrubRequest, ScrubResult, scrub
@@ -14,6 +13,7 @@ from node.proofs.vault_check import VAULT_REMEDY
 from node.sessions import parts
 from node.sessions.deletions.queries import format_orphan_notice
 from node.store.integrity import RECOVER_HINT
+from node.text.console import Console, format_count, size
 
 _ADVICE: Final = {
     parts.CHUNKS: "To repair a chunk, connect a backup that has an intact copy and run `lucid-node scrub` again.",

@@ -5,10 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from node import value_parsers
 from node.commands import date_options
 from node.commands.options import SESSION_HELP, CommandParser, logged
-from node.console import Console, clock, format_count, format_time
 from node.control.client import ask
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.home.data_directory import Home
@@ -25,6 +23,8 @@ from node.search.calls import (
 )
 from node.search.ocr_check import ocr_state, packages
 from node.sessions.local_fallback import ask_or_run_locally
+from node.text import value_parsers
+from node.text.console import Console, clock, format_count, format_time
 from pipeline.system_packages import install_command
 
 if TYPE_CHECKING:

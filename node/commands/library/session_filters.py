@@ -4,14 +4,14 @@ import argparse
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from node import value_parsers
 from node.commands import date_options
 from node.commands.options import CommandParser, SingleValue
-from node.console import Console, format_count
 from node.exits import ErrorId, NotFoundError, UsageError
-from node.ordinary_text import fold_text
 from node.sessions.listing import STATES, ListedSession, Selection, list_sessions
 from node.sessions.local import LocalSessions
+from node.text import value_parsers
+from node.text.console import Console, format_count
+from node.text.ordinary_text import fold_text
 
 if TYPE_CHECKING:
     from node.sessions.local_fallback import NodeCaller

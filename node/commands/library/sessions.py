@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final
 from consensus.ids import Millis
 from node.commands.library.session_filters import add_filters, read_filters
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, format_count, format_time, size
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UnavailableError
 from node.home.data_directory import Home
@@ -28,6 +27,7 @@ from node.sessions.calls import (
 from node.sessions.listing import ListedSession, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.protection import describe_protection
+from node.text.console import Console, format_count, format_time, size
 
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets

@@ -10,7 +10,6 @@ from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
 from node.commands.options import CommandParser, not_logged
 from node.commands.storage.restore import fetch_session
-from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.inputs import names_admin_log, names_visit_file
@@ -28,6 +27,7 @@ from node.proofs.verify import (
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
+from node.text.console import Console, format_count, format_time, size
 from pipeline.proofs.bundle import CHUNK_MISSING
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from node.console import Console, size
 from node.proofs.verify import VerifyRequest, VisitVerification
+from node.text.console import Console, size
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.visit_verdict import ChatLine, VisitVerdict, format_utc
 

@@ -5,15 +5,15 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
-from node import value_parsers
 from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
-from node.amounts import format_coins
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.options import CommandParser, logged
-from node.console import Console
 from node.control.client import answers, ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
+from node.text import value_parsers
+from node.text.amounts import format_coins
+from node.text.console import Console
 from node.wallet.keystore import create_account
 from node.wallet.passphrases import new_passphrase
 

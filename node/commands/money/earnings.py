@@ -9,12 +9,10 @@ from pathlib import Path
 
 from node.accounts.calls import MintedReward
 from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
-from node.amounts import format_amount, format_coins
 from node.commands import date_options
 from node.commands.money.payout_requests import explain_requests
 from node.commands.options import CommandParser, not_logged
 from node.commands.storage.keys import write_new_file
-from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError
 from node.home.data_directory import Home
@@ -22,6 +20,8 @@ from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.membership import joined_network
 from node.network_spec.stage_revisions import describe_spans, ledger_spans
 from node.payouts.calls import PAYOUTS, PayoutRow
+from node.text.amounts import format_amount, format_coins
+from node.text.console import Console
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
 PAID_COLUMNS = ("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on")

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from node.commands.epochs import EpochFormatter, joined_epoch_formatter
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, ExplainArguments
+from node.text.console import Console
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -5,8 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from consensus.ids import Address
-from node import value_parsers
-from node.amounts import format_coins
 from node.chain.voting.governance_calls import (
     GOVERN,
     GOVERNANCE,
@@ -16,14 +14,16 @@ from node.chain.voting.governance_calls import (
     ProposalRow,
 )
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.recipients import known_accounts, recipient_problem, refuse_key
+from node.text import value_parsers
+from node.text.amounts import format_coins
+from node.text.console import Console, format_time
+from node.text.value_parsers import account
 from node.tron.addresses import parse
-from node.value_parsers import account
 
 _DESCRIPTIONS: Final = {
     "slotTimeoutMs": "time to wait for a slot's leader, in ms",

@@ -7,8 +7,6 @@ from typing import Any
 
 from consensus.ids import Address
 from consensus.records import pack
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.money import payout_stages
 from node.commands.money.payout_batches import BATCH_HELP, SHOWN, distribute_batch, store_batch
@@ -16,7 +14,6 @@ from node.commands.money.payout_kyc import define_attest, define_check
 from node.commands.money.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.money.payout_setup import define_setup
 from node.commands.options import CommandParser, logged
-from node.console import Console, Progress, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
 from node.files.input_files import read_input
@@ -42,6 +39,9 @@ from node.payouts.calls import (
     SendBatchArguments,
     SendBatchResult,
 )
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console, Progress, format_count, format_time, shell_word
 from node.tron.addresses import format_address
 from node.tron.transactions import txid
 from node.wallet.signers import SignerChoice, device_notice, parse_signer

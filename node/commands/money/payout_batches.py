@@ -3,12 +3,12 @@
 from typing import Final
 
 from consensus.records import pack
-from node.console import Console
 from node.control.client import ask, memory_file
 from node.home.data_directory import Home
 from node.payouts.batches.batch import BatchFile
 from node.payouts.batches.batch_files import save_batch
 from node.payouts.calls import PASS_BATCH, StoredBatch
+from node.text.console import Console
 
 BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
 SHOWN: Final = 40

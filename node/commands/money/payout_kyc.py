@@ -4,17 +4,17 @@ import argparse
 from collections.abc import Iterator
 from functools import partial
 
-from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.money.payout_batches import BATCH_HELP, SHOWN, store_batch
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, shell_word
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.payouts.batches.batch import is_ready
 from node.payouts.batches.batch_files import load_batch
 from node.payouts.batches.inbox import BatchStep
 from node.payouts.batches.kyc_files import KycDecision, attest_batch, read_decision, reference_hashes, write_template
+from node.text import value_parsers
+from node.text.console import Console, format_count, shell_word
 from node.tron.addresses import format_address, parse
 from node.wallet.signers import SignerChoice
 

@@ -6,10 +6,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from consensus.rewards.revenue import FEE_SHARE
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
@@ -23,6 +20,9 @@ from node.payouts.address_requests.request_calls import (
     PeriodRequestsArguments,
     SetFeeShareArguments,
 )
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console
 from node.tron.addresses import format_address
 
 EXCHANGE_ADVICE: Final = (

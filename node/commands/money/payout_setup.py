@@ -5,17 +5,17 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.rewards.revenue import USDT
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible, describe_cost, explain_interruption
 from node.commands.operation.network import write_terms
 from node.commands.options import CommandParser, logged
-from node.console import Console
 from node.control.client import ask
 from node.exits import NO
 from node.home.data_directory import Home
 from node.payouts.calls import REVIEW_SETUP, FoundPayoutsArguments, SetupReview
 from node.payouts.stages.authoring import set_up_payouts, terms_to_set_up
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console
 from node.tron.addresses import format_address, is_ethereum
 
 _USUAL_CAP: Final = 1_000 * USDT

@@ -5,12 +5,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, cast
 
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.confirming import add_yes, describe_cost, explain_interruption
 from node.commands.following import follow_revision
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -19,6 +16,9 @@ from node.network_spec.network_file import NetworkTerms, stages_of
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
 from node.payouts.stages import authoring
 from node.payouts.stages.stage_calls import GO_LIVE, MIGRATE, REVIEW_STAGE, UPGRADE, StageArguments, StageReview
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console, format_time, shell_word
 from node.wallet.passphrases import unlock
 
 _WHO: Final = (

@@ -9,11 +9,9 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
-from node.amounts import format_amount, format_coins
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.storage.keys import write_new_file
-from node.console import Console, format_time
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
 from node.files.input_files import read_input
@@ -21,8 +19,10 @@ from node.home.data_directory import Home
 from node.payouts.books.books_calls import RECOMPUTE_PAYROLL, RecomputeArguments, RecomputeResult
 from node.payouts.calls import CHECK_PAYROLL, PAYROLL, PayrollArguments, PayrollResult
 from node.payouts.payrolls.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll
+from node.text.amounts import format_amount, format_coins
+from node.text.console import Console, format_time
+from node.text.value_parsers import payout_period
 from node.tron.addresses import format_address
-from node.value_parsers import payout_period
 
 COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
 """The CSV columns. Amounts have a decimal point, and no field contains user-written text."""

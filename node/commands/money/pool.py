@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.members.admission import POOL_KEYS_MAX
-from node import value_parsers
 from node.chain.pool_calls import (
     CREATE_POOL,
     JOIN_POOL,
@@ -19,12 +18,13 @@ from node.chain.pool_calls import (
 from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
 from node.network_spec.calls import MEMBERS
+from node.text import value_parsers
+from node.text.console import Console, format_time
 
 _CONSEQUENCES: Final = (
     "All rewards of a pool go to its account, and Lucid does not divide them among the members. "

@@ -8,16 +8,16 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import Address
-from node.amounts import format_amount
 from node.commands.options import CommandParser, not_logged
 from node.commands.storage.keys import write_new_file
-from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.payouts.books.books_calls import TREASURY_STATEMENT, StatementArguments, StatementResult
+from node.text.amounts import format_amount
+from node.text.console import Console, format_time
+from node.text.value_parsers import payout_period
 from node.tron.addresses import format_address
-from node.value_parsers import payout_period
 
 _FUNDS: Final = {
     "taxes": "taxes",

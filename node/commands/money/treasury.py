@@ -9,13 +9,10 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
-from node import value_parsers
-from node.amounts import format_amount
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.money.statement import define_statement
 from node.commands.money.wallet_multisig import print_transaction
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -40,6 +37,9 @@ from node.payouts.multisig.order_files import (
 )
 from node.payouts.multisig.purposes import Purpose
 from node.payouts.multisig.transaction_files import write_unsigned
+from node.text import value_parsers
+from node.text.amounts import format_amount
+from node.text.console import Console, format_count, format_time, shell_word
 from node.tron.addresses import format_address
 from node.tron.transactions import SignedTransaction
 from node.wallet.signers import SignerChoice, device_notice

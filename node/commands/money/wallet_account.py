@@ -6,13 +6,10 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
-from node import value_parsers
-from node.amounts import TRX, format_amount
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.money import wallet_multisig
 from node.commands.money.payout_requests import explain_requests
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
@@ -24,8 +21,11 @@ from node.payouts.calls import (
     TronOrderResult,
     accepted_fee,
 )
+from node.text import value_parsers
+from node.text.amounts import TRX, format_amount
+from node.text.console import Console, format_time
+from node.text.value_parsers import withdrawal
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.value_parsers import withdrawal
 from node.wallet.signers import create_token_key, list_signers
 
 SINGLE_NODE_WARNING: Final = (

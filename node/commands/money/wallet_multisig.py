@@ -3,10 +3,8 @@
 import argparse
 
 from consensus.ids import Address
-from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
@@ -21,6 +19,8 @@ from node.payouts.multisig.transaction_files import (
     write_unsigned,
 )
 from node.payouts.transaction_review import transaction_problem
+from node.text.amounts import format_amount
+from node.text.console import Console, format_count, shell_word
 from node.tron.addresses import format_address
 from node.tron.transactions import SignedTransaction, signer_of, txid
 from node.wallet.describe_transaction import describe_transaction

@@ -9,12 +9,12 @@ from node.alerts import StoredAlert, load_alerts
 from node.alerts.channels import alert_to_json, channels_of, send_test_alert
 from node.alerts.state import load_health_state
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
 from node.home.data_directory import Home
-from node.transport_setup import exit_socks_endpoint, open_exit_socks
+from node.text.console import Console, format_time
+from node.transport.setup import exit_socks_endpoint, open_exit_socks
 from node.wallet.passphrases import public_node_id
 
 SHOWN: Final = 10

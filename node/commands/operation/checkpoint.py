@@ -10,7 +10,6 @@ from consensus.history.proof import HEADER_ALONE
 from node.commands.epochs import epoch_formatter
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, shell_word, size
 from node.exits import DONE, UnavailableError
 from node.files.output_files import output
 from node.health.finality_advice import finality_obstacle
@@ -26,6 +25,7 @@ from node.joining.checkpoint import (
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.onchain.voter_list import format_voter_list
+from node.text.console import Console, shell_word, size
 
 
 def save(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -5,7 +5,6 @@ from typing import Final
 
 from node.commands.options import CommandParser, logged
 from node.commands.qr import render_qr
-from node.console import Console
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UsageError
 from node.health.calls import STATUS
@@ -15,6 +14,7 @@ from node.joining.inviting import create_invitation
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
 from node.network_spec.storage_terms import explain_storage, storage_fields
+from node.text.console import Console
 
 _LIFETIME: Final = "It works while any of them is running, until 14 days after that node rotates its onion address."
 

@@ -4,13 +4,13 @@ import argparse
 from collections.abc import Iterator
 
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO
 from node.health.finality import describe_tolerance
 from node.health.voter_changes import describe_handover
 from node.home.data_directory import Home
 from node.joining.leaving import is_refused, set_leaving, wait_for_handover
 from node.network_spec.calls import LeaveResult
+from node.text.console import Console, format_count, format_time, size
 
 
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:

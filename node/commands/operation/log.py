@@ -6,18 +6,18 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node import value_parsers
 from node.admin_log.entries import OUTCOMES, AdminEntry
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
 from node.commands import date_options
 from node.commands.options import SESSION_HELP, CommandParser, not_logged
-from node.console import Console, format_count, format_time
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
-from node.ordinary_text import is_ordinary_line
+from node.text import value_parsers
+from node.text.console import Console, format_count, format_time
+from node.text.ordinary_text import is_ordinary_line
 from pipeline import durable
 
 TERMINAL_ROWS: Final = 50

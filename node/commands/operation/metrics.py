@@ -5,13 +5,13 @@ from dataclasses import replace
 
 from node.alerts.state import load_health_state
 from node.commands.options import CommandParser, not_logged
-from node.console import Console
 from node.control.client import ask
 from node.exits import DONE
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics, protection_figures
 from node.health.status import protection_status
 from node.home.data_directory import Home
+from node.text.console import Console
 
 
 def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -2,15 +2,15 @@
 
 import argparse
 
-from node import value_parsers
 from node.commands.confirming import add_yes
 from node.commands.operation import network
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_count, shell_word
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.membership import former_network_file
+from node.text import value_parsers
+from node.text.console import Console, format_count, shell_word
 
 
 def move(args: argparse.Namespace, home: Home, console: Console) -> int:

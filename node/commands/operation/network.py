@@ -13,14 +13,12 @@ from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule, validate_par
 from consensus.records import pack
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
-from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.following import follow_revision
 from node.commands.money.payout_stages import announce_stages
 from node.commands.operation import upgrade, voters
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.traffic_text import show_expected_traffic
-from node.console import Console, shell_word
 from node.exits import DONE, NO, CommandError, UsageError
 from node.files.output_files import output
 from node.health.check_system import check_offer, default_offer_gb
@@ -42,6 +40,8 @@ from node.network_spec.membership import current_payouts, joined_network, load
 from node.network_spec.network_file import Carrier, Mode, NetworkTerms, newer, qr_text, stages_of
 from node.network_spec.stage_revisions import ledger_spans
 from node.network_spec.storage_terms import StorageChoice, storage_fields
+from node.text import value_parsers
+from node.text.console import Console, shell_word
 from node.tron.addresses import format_address
 from node.wallet.passphrases import public_node_id, unlock
 from pipeline.proofs.manifest import Signed

@@ -3,12 +3,12 @@
 import argparse
 
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, format_time
 from node.exits import DONE
 from node.home.data_directory import Home
+from node.text.console import Console, format_count, format_time
 from node.tor.onion import SUFFIX
 from node.tor.transport import PORT
-from node.transport_setup import onion_status, rotate_onion
+from node.transport.setup import onion_status, rotate_onion
 
 
 def show(_args: argparse.Namespace, home: Home, console: Console) -> int:

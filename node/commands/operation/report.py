@@ -3,13 +3,13 @@
 import argparse
 from functools import partial
 
-from node import value_parsers
 from node.alerts.weekly_report import report_lines
 from node.commands.options import CommandParser, not_logged
-from node.console import Console, format_count
 from node.exits import DONE
 from node.health.report_data import collect_report_data
 from node.home.data_directory import Home
+from node.text import value_parsers
+from node.text.console import Console, format_count
 from pipeline.clock import wall_ms
 
 

@@ -8,17 +8,17 @@ import trio
 
 from node.commands.operation.web import invite
 from node.commands.options import CommandParser, logged
-from node.console import Console
 from node.daemon.runner import run_node
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import check_onion_services
 from node.jobs.locked_keys import reporting_locked_keys
-from node.log import LEVELS, EventLog, ListenerLog
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
+from node.runtime.log import LEVELS, EventLog, ListenerLog
 from node.store import StoreBusyError
+from node.text.console import Console
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from node.web.accounts import Accounts

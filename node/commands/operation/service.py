@@ -7,9 +7,9 @@ from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
 from node.commands.installation import completion
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console
 from node.exits import DONE, NO, UnavailableError
 from node.home.data_directory import Home
+from node.text.console import Console
 from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase

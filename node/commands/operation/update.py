@@ -9,16 +9,16 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node import value_parsers
 from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.files.input_files import read_input
 from node.health.calls import STATUS
 from node.home.data_directory import Home
+from node.text import value_parsers
+from node.text.console import Console, format_time, shell_word
 from node.updates.control import UpdateControl, can_manage_units, check_source, installed_versions
 from node.updates.preferences import unpin_version
 from node.updates.status import UpdateStatus, update_status

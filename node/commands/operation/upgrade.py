@@ -7,11 +7,9 @@ from consensus.ids import NodeId
 from consensus.params import RULES_2, RULES_3
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
-from node import value_parsers
 from node.commands.confirming import add_yes
 from node.commands.following import follow_revision
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_time, shell_word
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
@@ -19,6 +17,8 @@ from node.joining.upgrading import UpgradePlan, UpgradeRequest, apply_upgrade, p
 from node.network_spec.network_file import BootstrapNode, NetworkTerms
 from node.network_spec.storage_terms import NO_CHOICE, StorageChoice, describe_storage, explain_storage, storage_fields
 from node.network_spec.timeline import era_start
+from node.text import value_parsers
+from node.text.console import Console, format_time, shell_word
 from node.wallet.passphrases import unlock
 
 

@@ -7,7 +7,6 @@ from typing import Final
 from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_of_name
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count
 from node.control.client import ask
 from node.exits import DONE, NO, UnavailableError
 from node.health.finality import describe_finality, describe_wait, is_waiting
@@ -22,7 +21,8 @@ from node.health.voter_changes import (
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, EndorseResult, MemberList, MemberRow
-from node.value_parsers import line
+from node.text.console import Console, format_count
+from node.text.value_parsers import line
 
 _DISMISSAL: Final = (
     "A dismissed node loses only its vote: it can still record, invite, and store other members' recordings. "

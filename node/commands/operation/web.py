@@ -6,11 +6,11 @@ from contextlib import suppress
 from typing import Final
 
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.health.calls import STATUS
 from node.home.data_directory import Home
+from node.text.console import Console, format_time
 from node.wallet.passphrases import new_passphrase
 from node.wallet.sign_in_factors import otpauth
 from node.web.accounts import LINK_S, Accounts, Scope

@@ -7,12 +7,12 @@ from node.backup.erasure import erase_from_backups
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_count, shell_word
 from node.control.client import answers
 from node.exits import DONE, NO
 from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.trial_restore import is_trial
+from node.text.console import Console, format_count, shell_word
 from node.wallet.passphrases import unlock
 
 

@@ -46,7 +46,6 @@ from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
 from node.commands.storage import after_restore
 from node.commands.storage.backup_destinations import define_destinations, define_rename, define_retire
-from node.console import Console, format_count, format_time, shell_word, size
 from node.exits import DONE, NO, UNAVAILABLE, CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -55,6 +54,7 @@ from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.runtime.startup import permanent_imports
 from node.sessions.backup_destinations import location_of
 from node.sessions.trial_restore import is_trial
+from node.text.console import Console, format_count, format_time, shell_word, size
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 from pipeline.clock import wall_ms
@@ -189,7 +189,7 @@ def _is_for_one_destination(args: argparse.Namespace) -> bool:
 
 @contextmanager
 def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
-    from node.transport_setup import open_exit_socks
+    from node.transport.setup import open_exit_socks
 
     line = console.progress("tor")
     with ExitStack() as stack:
@@ -203,7 +203,7 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
 def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a snapshot at one destination, or at all connected ones. Exit with 1 if one is incomplete."""
     with permanent_imports():
-        from node.lost_files import BACKUP_CHECKS
+        from node.health.lost_files import BACKUP_CHECKS
 
     if args.init and "to" not in args:
         added = [each for each in all_destinations(home.backups) if each.is_added and not each.is_retired]
@@ -262,7 +262,7 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
 def _back_up_to(
     args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, unlocked: Secrets | None = None
 ) -> int:
-    from node.lost_files import BACKUP_CHECKS
+    from node.health.lost_files import BACKUP_CHECKS
 
     home.check()
     refuse_new_directory_inside(store, home.path)
@@ -369,7 +369,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
     """Restore a snapshot. Exit with 1 if expected recordings, sessions or files are missing."""
     from node.backup.restore import RestoreRequest, restore_home
     from node.backup.restore_target import check_target, open_with_own_keys
-    from node.lost_files import find_restorable_damage
+    from node.health.lost_files import find_restorable_damage
 
     target = Home(Path(args.folder).absolute())
     request = RestoreRequest(
@@ -474,7 +474,7 @@ def check_backup(
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
     from node.backup.checks.results import CheckScope, check_summary, describe_coverage
     from node.backup.restore_test import RestoreTest, lacks_vault
-    from node.lost_files import BACKUP_CHECKS
+    from node.health.lost_files import BACKUP_CHECKS
 
     home.check()
     held = keys()

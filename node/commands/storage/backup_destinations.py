@@ -12,10 +12,10 @@ from node.backup.destinations.manage import (
     retire_destination,
 )
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, format_time
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.sessions.backup_destinations import Destination
+from node.text.console import Console, format_count, format_time
 from pipeline.clock import wall_ms
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 from node.appliance import recovery
 from node.backup.destinations.passphrase import replace_passphrase
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_count, shell_word
 from node.control.client import answers
 from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError
 from node.files.output_files import output
@@ -23,6 +22,7 @@ from node.sessions.keys.key_export import (
     read_export,
     rotate_stopped_node,
 )
+from node.text.console import Console, format_count, shell_word
 from node.tor.onion import reader_key
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
 from node.wallet.tpm import seal_and_verify

@@ -4,14 +4,14 @@ import argparse
 from typing import Final
 
 from consensus.ids import NodeId
+from node.commands.known_nodes import find_node
 from node.commands.member_ids import id_of_name
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, size
 from node.exits import DONE, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
-from node.known_nodes import find_node
-from node.value_parsers import InvalidValueError
+from node.text.console import Console, size
+from node.text.value_parsers import InvalidValueError
 from node.volunteering.calls import OwnerRow
 from node.volunteering.explanations import describe_handover
 from node.volunteering.limits import limit_owner, parse_limit

@@ -5,13 +5,13 @@ import getpass
 import sys
 
 from node.commands.options import CommandParser, logged, not_logged
-from node.console import Console, format_time
 from node.control.declaration import NoFields
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.joining.pairing import OpenedOffer, read_offer, write_offer
 from node.sessions.calls import DEVICES
 from node.sessions.local_fallback import ask_or_run_locally
+from node.text.console import Console, format_time
 from node.wallet.passphrases import from_file, unlock
 
 

@@ -5,12 +5,12 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from node.commands.options import CommandParser, logged
-from node.console import Console, format_count, size
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
 from node.home.data_directory import Home
 from node.sessions.calls import RESTORE, RestoreArguments, RestoreResult
 from node.sessions.keys.missing_keys import KEYS_MISSING
+from node.text.console import Console, format_count, size
 
 _BACKUP: Final = "`lucid-node backup restore DIR` restores the contents of your last backup"
 _RESULT: Final = (

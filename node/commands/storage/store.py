@@ -11,7 +11,6 @@ from node.commands.confirming import add_yes
 from node.commands.desktop.recover import run_guarded
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.storage.owners import add_owner_commands
-from node.console import Console, Progress, format_count
 from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
@@ -22,6 +21,7 @@ from node.sessions.storage.replica_disk import claim_replica_directory
 from node.sessions.storage.tier_marker import TierRegistration
 from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.trial_restore import refuse_in_trial
+from node.text.console import Console, Progress, format_count
 from node.wallet.passphrases import public_node_id, unlock
 
 _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"

@@ -27,7 +27,7 @@ from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService
 from node.tor.onion import SUFFIX
-from node.transport_setup import onion_seed
+from node.transport.setup import onion_seed
 
 if TYPE_CHECKING:
     from node.chain.jsonrpc.server import RpcServer

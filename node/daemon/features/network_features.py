@@ -33,7 +33,7 @@ from node.sharing.tunnel_api import TunnelApi
 from node.tor.onion import Onion
 from node.tor.rotation import RotatingOnion
 from node.tor.transport import multiaddr
-from node.transport_setup import onion_since
+from node.transport.setup import onion_since
 from node.volunteering.api import OwnersApi
 from node.web.process import WebProcess
 

@@ -40,7 +40,7 @@ from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
 from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
-from node.transport_setup import tron_of
+from node.transport.setup import tron_of
 from node.tron.outbox import POLL_S as TRON_POLL_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron

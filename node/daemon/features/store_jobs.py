@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import needs_cleanup
 from node.sessions.deletions.retention import Retention

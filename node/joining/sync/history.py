@@ -20,8 +20,8 @@ from node.chain.follower import Chain
 from node.chain.outbox_rows import OPEN, OUTBOX, read_wanted
 from node.joining.sync.protocol import PAGE_BLOCKS, HistoryPage, SyncRequest, Wanted, ask_peer
 from node.joining.sync.server import SyncServer
-from node.log import EventLog
 from node.net.swarm import Swarm
+from node.runtime.log import EventLog
 from node.sessions.onchain.anchor_evidence import EVIDENCE
 from node.store import Put, Store
 

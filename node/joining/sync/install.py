@@ -12,7 +12,7 @@ from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import replaced_tables
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.store import Delete, Put, Store
 from pipeline.child import child
 from pipeline.programs import python_command

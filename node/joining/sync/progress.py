@@ -2,7 +2,7 @@
 
 import trio
 
-from node.console import span
+from node.text.console import span
 
 
 class SyncProgress:

@@ -32,8 +32,8 @@ from node.joining.sync.protocol import (
     Wanted,
     read_to_end,
 )
-from node.log import EventLog
 from node.net.swarm import PeerStream
+from node.runtime.log import EventLog
 from node.store import Store
 
 RATE_BYTES_PER_S: Final = 512 << 10

@@ -23,7 +23,6 @@ from consensus.history.snapshot import SNAPSHOT_EPOCHS
 from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NodeId
 from node.chain.follower import Chain
-from node.console import format_time, size, span
 from node.exits import reason
 from node.files.failures import clear_failure, load_failures, reporting_failure
 from node.home.data_directory import Home
@@ -32,10 +31,11 @@ from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, MEMORY_PER_B
 from node.joining.sync.progress import SyncProgress, describe_progress
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage, SyncRequest, Wanted, ask_peer
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
-from node.log import EventLog
 from node.net.host import Host
 from node.net.swarm import Swarm
 from node.network_spec.calls import OwnProblem
+from node.runtime.log import EventLog
+from node.text.console import format_time, size, span
 
 COMPARED_PEERS: Final = 3
 """How many peers a node without a trusted block waits for, for up to a minute."""

@@ -10,6 +10,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.records import pack
 from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.ethereum.secp256k1 import address_of
 from node.exits import CommandError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
@@ -20,7 +21,6 @@ from node.payouts.address_requests.request_files import load_request, next_date,
 from node.payouts.address_requests.request_slots import sign_address
 from node.payouts.batches.batch import read_address
 from node.payouts.recipients import known_accounts, read_recipient
-from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
 from pipeline import durable

@@ -14,6 +14,7 @@ from node.chain.follower import Chain
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError, UsageError
 from node.payouts.address_requests import request_calls
 from node.payouts.address_requests import request_calls as calls
@@ -23,7 +24,6 @@ from node.payouts.address_requests.requests import RequestBook
 from node.payouts.batches.batch import PayoutAddress
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.recipients import check_on_tron, known_accounts, read_recipient
-from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator
 

@@ -9,13 +9,13 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Address, Millis
 from consensus.rewards.revenue import FEE_SHARE
-from node.amounts import format_amount
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.requests import RequestBook
 from node.payouts.batches.batch import PayoutAddress, PayrollBatch, PayrollPayment, net
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.recipients import known_accounts, recipient_problem, usdt_problem
+from node.text.amounts import format_amount
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator
 

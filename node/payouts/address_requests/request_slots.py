@@ -19,8 +19,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis, Network
 from consensus.signing import digest
 from node.chain.contract_calls import Order, approve
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.payouts.batches.batch import PayoutAddress, payout_address_digest
-from node.secp256k1 import address_of, sign_digest
 
 _WORD: Final = Struct(">3x20sQB")
 

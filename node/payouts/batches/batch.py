@@ -18,10 +18,10 @@ from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import Added, Most, Size, unpack
 from consensus.rewards.revenue import settle
 from consensus.signing import digest
+from node.ethereum.secp256k1 import signer_of_digest
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import payment_id
-from node.secp256k1 import signer_of_digest
 from node.tron import routers
 from node.tron.transactions import BlockRef, ContractCall, SignedTransaction, draft, signer_of
 

@@ -16,6 +16,7 @@ from consensus.ids import Address, Network
 from consensus.records import pack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.ethereum.secp256k1 import sign_digest
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts, is_real_usdt
 from node.payouts import calls
@@ -26,7 +27,6 @@ from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup
 from node.payouts.multisig.setup_review import check_wanted, read_wanted
 from node.payouts.payrolls.payroll_api import progress_reporter
-from node.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.addresses import format_address, parse
 from node.tron.nodes.quorum import BroadcastRefusedError

@@ -22,13 +22,13 @@ from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.exits import CheckFailedError, UnavailableError, explain_os_errors
 from node.files.state_file import DamagedFileError
-from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches import batch
 from node.payouts.batches.inbox import UNFINISHED_BATCH
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
+from node.runtime.log import EventLog
 from node.store import Key
 from node.tron.outbox import OPEN, REASON_MAX, TronOutbox, TronOutboxEntry
 from node.tron.responses import OutcomeState

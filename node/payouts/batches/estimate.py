@@ -15,13 +15,13 @@ from functools import partial
 from typing import Final
 
 from consensus.ids import Address, Digest, Network
-from node.amounts import TRX, format_amount
 from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING, PayrollPayment
 from node.payouts.batches.chain_state import PAID, RouterState, TokenHolder
 from node.payouts.payrolls.payroll import payment_id
+from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.fees import TronFee, fee_of, out_of_time, total_of

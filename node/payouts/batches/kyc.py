@@ -5,11 +5,11 @@ from collections.abc import Mapping
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network
 from consensus.signing import digest
+from node.ethereum.secp256k1 import signer_of_digest
 from node.exits import CheckFailedError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import BatchFile, KycAttestation, message_to_attest, to_attest, with_attestations
 from node.payouts.batches.kyc_list import KycList
-from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
 from node.wallet.signers import TronSigner, VaultSigner
 

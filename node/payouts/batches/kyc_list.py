@@ -13,8 +13,8 @@ from unicodedata import normalize
 
 from consensus.ids import Address
 from node.exits import ErrorId, UsageError
+from node.text.value_parsers import decode_text, line
 from node.tron.addresses import format_address, parse
-from node.value_parsers import decode_text, line
 
 HEADINGS: Final = "account,reference,status"
 FORM: Final = (

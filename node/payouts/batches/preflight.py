@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest, Millis
-from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import SIGNING, BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
@@ -15,6 +14,7 @@ from node.payouts.batches.chain_state import RouterState, TokenHolder, read_hold
 from node.payouts.batches.estimate import find_one_off, measure_costs, with_reserve
 from node.payouts.batches.kyc import is_attested_by
 from node.payouts.batches.paid_elsewhere import PaidBy, find_made, wait_paid_elsewhere
+from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import ContractRead, ask_each, read_balance, read_numbers

@@ -9,7 +9,6 @@ from typing import Final, NamedTuple, Protocol
 
 from consensus.ids import Address, Millis, Network
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX, format_amount
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.request_rules import HeldPayment, RequestRules
@@ -28,6 +27,7 @@ from node.payouts.batches.chain_state import RouterState, find_paid, read_holder
 from node.payouts.batches.estimate import find_one_off, measure_costs
 from node.payouts.batches.preflight import check_funds
 from node.payouts.payrolls.payroll import Payroll, payment_id, payroll_hash
+from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.transactions import EXPIRES_MS_MAX
 from node.tron.worker_client import Tron

@@ -23,15 +23,15 @@ from consensus.ids import Address, Digest, Network, NodeId
 from consensus.records import pack
 from consensus.signing import digest
 from node.control.server import ControlServer, Request
+from node.ethereum.secp256k1 import SIGNATURE_BYTES, sign_digest, signer_of_digest
 from node.exits import CommandError
-from node.log import EventLog
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.payouts import calls
 from node.payouts.batches.batch import BATCH_BYTES_MAX, BatchFile, read_batch
 from node.payouts.batches.batch_api import read_batch_fd
 from node.payouts.batches.inbox import BatchInbox, WaitingBatch
 from node.payouts.calls import StoredBatch, WaitArguments
-from node.secp256k1 import SIGNATURE_BYTES, sign_digest, signer_of_digest
+from node.runtime.log import EventLog
 from node.wallet.signers import select_account
 
 PROTOCOL: Final = "/lucid/payouts/1"

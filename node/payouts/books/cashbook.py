@@ -13,13 +13,13 @@ import trio
 
 from consensus.ids import Millis, keccak256
 from consensus.records import pack, unpack
-from node.amounts import format_amount
 from node.exits import UnavailableError, explain_os_errors
 from node.files.state_file import OnDamage, StateFile
 from node.network_spec.payout_config import Payouts
 from node.payouts.books import income
 from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.payrolls.payroll import PeriodSpan
+from node.text.amounts import format_amount
 from node.tron.worker_client import Tron
 from pipeline import durable
 

@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Digest
 from consensus.rewards.revenue import STIMULUS, Books, goal
-from node.amounts import format_amount
 from node.payouts.books.cashbook_page import DESTROYED, CashbookPage, CashbookTransfer
 from node.payouts.multisig.purposes import PURPOSE_OF_REASON, Purpose
 from node.payouts.payrolls.payroll import Payroll, payment_id
 from node.payouts.payrolls.payroll_payments import is_payment_of
+from node.text.amounts import format_amount
 from node.tron.routers import PayoutReason
 
 

@@ -7,7 +7,6 @@ from typing import NamedTuple
 import trio
 
 from consensus.ids import Digest
-from node.amounts import format_amount
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts.books.books_calls import TREASURY_STATEMENT, StatementArguments, StatementEntry, StatementResult
@@ -18,6 +17,7 @@ from node.payouts.multisig.purposes import Purpose
 from node.payouts.multisig.reclaiming import advise_reclaim
 from node.payouts.payrolls.payroll_api import progress_reporter
 from node.payouts.payrolls.period_close import PayrollCalculator, WrongPayrollError
+from node.text.amounts import format_amount
 from node.tron.routers import Disbursement
 
 

@@ -12,7 +12,6 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
-from node.amounts import format_amount
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
@@ -24,6 +23,7 @@ from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, Or
 from node.payouts.multisig.order_progress import OrderProgress, OrderTracker, call_of
 from node.payouts.multisig.shared_sending import SIGNED, send_shared
 from node.payouts.multisig.treasury import missing_signers
+from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.fees import MARGIN_PERCENT, fee_of, out_of_time, total_of

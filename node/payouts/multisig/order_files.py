@@ -20,9 +20,9 @@ from node.payouts.calls import CONCEAL_KYC, KycHashes
 from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import read_transactions, write_transactions
 from node.payouts.multisig.treasury import check_is_signer
+from node.text.value_parsers import decode_text
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import SignedTransaction, signer_of
-from node.value_parsers import decode_text
 from node.wallet.signers import SignerChoice, sign_all, signer
 from pipeline import durable
 

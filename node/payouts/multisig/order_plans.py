@@ -11,8 +11,7 @@ from typing import Final, NamedTuple, cast
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network
 from consensus.signing import digest
-from node.amounts import format_amount
-from node.console import format_time
+from node.ethereum.secp256k1 import sign_digest, signer_of_digest
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.chain_state import read_holders
@@ -23,7 +22,8 @@ from node.payouts.multisig.reclaiming import advise_reclaim
 from node.payouts.multisig.setup_review import check_key
 from node.payouts.payrolls.payroll import Payroll, part_id, payment_id
 from node.payouts.recipients import check_on_tron
-from node.secp256k1 import sign_digest, signer_of_digest
+from node.text.amounts import format_amount
+from node.text.console import format_time
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
 from node.tron.reader import read_balance

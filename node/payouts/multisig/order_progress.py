@@ -8,13 +8,13 @@ from typing import Final, NamedTuple
 import trio
 
 from consensus.ids import Address, Digest
-from node.amounts import format_amount
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.chain_state import find_paid
 from node.payouts.books.statement_api import FinalBooks
 from node.payouts.multisig.order_calls import TreasuryRequest
 from node.payouts.multisig.order_plans import names_change
 from node.payouts.multisig.reclaiming import advise_reclaim
+from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import read_balance

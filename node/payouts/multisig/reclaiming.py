@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from consensus.ids import Address
-from node.amounts import format_amount
+from node.text.amounts import format_amount
 from node.tron.addresses import format_address
 
 

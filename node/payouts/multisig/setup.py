@@ -13,12 +13,12 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest, Network, keccak256
-from node.amounts import TRX, format_amount
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.multisig.treasury import multisig_permissions
-from node.secp256k1 import address_of, sign_digest
 from node.store import Key
+from node.text.amounts import TRX, format_amount
 from node.tron import routers, transactions
 from node.tron.addresses import format_address
 from node.tron.nodes.quorum import BroadcastRefusedError

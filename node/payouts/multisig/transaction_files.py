@@ -12,7 +12,6 @@ from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
-from node.console import format_time
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
@@ -22,9 +21,10 @@ from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
 from node.payouts.calls import CHECK_TRANSACTION, CheckTransactionArguments
 from node.payouts.transaction_review import transaction_problem
+from node.text.console import format_time
+from node.text.value_parsers import decode_text
 from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
-from node.value_parsers import decode_text
 from node.wallet.describe_transaction import USDT
 from node.wallet.signers import SignerChoice, signer
 from pipeline import durable

@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
-from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED
 from node.payouts.multisig.order_calls import TrxMove
 from node.payouts.recipients import check_on_tron
+from node.text.amounts import format_amount
 from node.tron import transactions
 from node.tron.addresses import format_address
 from node.tron.fees import fee_of

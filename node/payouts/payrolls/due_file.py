@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, TypedDict
 
-from node.amounts import format_amount
-from node.console import format_count, format_time
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
+from node.text.amounts import format_amount
+from node.text.console import format_count, format_time
 from pipeline import durable
 
 FILE: Final = "due"

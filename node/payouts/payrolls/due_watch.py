@@ -11,7 +11,6 @@ from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import FeeRule
 from node.exits import CheckFailedError, CommandError
 from node.files.failures import reporting_failure
-from node.log import EventLog
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayrollPayment
 from node.payouts.batches.chain_state import find_paid, read_holders
@@ -21,6 +20,7 @@ from node.payouts.batches.send_problems import note_problem
 from node.payouts.payrolls.due_file import DuePeriod, store_due
 from node.payouts.payrolls.payroll import Payroll, payment_id
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.log import EventLog
 from node.tron.outbox import TronOutbox
 
 SLOWEST_S: Final = 600.0

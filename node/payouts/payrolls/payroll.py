@@ -23,7 +23,7 @@ from consensus.merkle import leaf, root
 from consensus.records import Added, Most, Size, pack, unpack
 from consensus.rewards.revenue import Books, FeeRule, PeriodClose, close_period, split
 from consensus.signing import digest
-from node.amounts import format_amount, format_coins
+from node.text.amounts import format_amount, format_coins
 
 PAYROLL_BYTES_MAX: Final = (1 << 26) + (1 << 25) + 1_024
 NOTHING_BEFORE: Final = Digest(bytes(32))

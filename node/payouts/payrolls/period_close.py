@@ -19,12 +19,10 @@ import trio
 from consensus.calendar import Timeline
 from consensus.ids import Address, Digest
 from consensus.records import pack
-from node.amounts import format_amount, format_coins
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain, OldBlocks
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
 from node.network_spec.payout_config import Payouts
@@ -44,6 +42,8 @@ from node.payouts.payrolls.payroll import (
 )
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
 from node.payouts.payrolls.payroll_replacement import PAYROLL, finish_replacement
+from node.text.amounts import format_amount, format_coins
+from node.text.console import format_time
 from node.tron.worker_client import Tron
 from pipeline import durable
 

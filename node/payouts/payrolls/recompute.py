@@ -13,7 +13,6 @@ import trio
 
 from consensus.ids import keccak256
 from consensus.records import pack
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.files.state_file import OnDamage
 from node.payouts.batches.chain_state import find_paid
@@ -23,6 +22,7 @@ from node.payouts.payrolls.payroll import Payroll, payment_id, payroll_hash
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
 from node.payouts.payrolls.payroll_replacement import replace_payrolls
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.text.console import format_time
 
 
 class PayrollChange(NamedTuple):

@@ -20,7 +20,6 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Millis
-from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import Payroll
@@ -28,6 +27,7 @@ from node.payouts.payrolls.payroll_payments import contradicts, payments_for
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.recipients import code_at
 from node.payouts.stages.stage_change import APPLIED, APPLIED_STAGES, outdated_periods
+from node.text.console import format_time
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator

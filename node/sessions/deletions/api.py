@@ -12,7 +12,6 @@ import trio
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, UnavailableError, UsageError
-from node.ordinary_text import is_ordinary_line, normalise_text
 from node.sessions import calls
 from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
@@ -20,6 +19,7 @@ from node.sessions.library import reclaim
 from node.sessions.recording.spool import has_spool
 from node.sessions.records import held_sessions
 from node.sessions.storage.orphans import orphans_json
+from node.text.ordinary_text import is_ordinary_line, normalise_text
 from pipeline.proofs.deletion import REASON_MAX, Cause, deletion_to_json
 from pipeline.stores import NoSpaceError
 

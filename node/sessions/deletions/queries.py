@@ -8,12 +8,12 @@ from typing import Final
 
 from consensus.encoding import decode
 from consensus.ids import SessionId
-from node.console import format_count, size
 from node.sessions.calls import SessionRow
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
 from node.sessions.records import HOLDS, RowSource, sessions_in
 from node.store import Store
 from node.store.reading import Reader
+from node.text.console import format_count, size
 from pipeline.proofs.deletion import Deletion, read_deletion
 
 DELETIONS: Final = "deletions"

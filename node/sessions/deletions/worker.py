@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from consensus.ids import Digest, SessionId
-from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
+from node.runtime.log import EventLog
 from node.sessions.deletions.cleanup import has_released_deletions
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from node.console import clock
+from node.text.console import clock
 from pipeline.stream import Stream
 
 Span = tuple[int, int]

@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.ids import Millis
 from consensus.records import unpack
-from node.console import clock
+from node.text.console import clock
 from pipeline.proofs.manifest import Chunk, GapNote, Head, Opening, Signed
 from pipeline.sealing.restore import DamagedChunkError, Repair, read_chunk, stream_bytes
 from pipeline.sealing.seal import SessionKeys

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from importlib.resources import files
 from typing import Final
 
-from node.console import size
 from node.exits import UsageError
+from node.text.console import size
 from pipeline.proofs.packaging import BESIDE_MARK, EMBEDDED_MARK
 from pipeline.proofs.remarks import Remarks
 

@@ -14,7 +14,6 @@ from consensus.records import unpack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, UnavailableError, UsageError
-from node.ordinary_text import normalise_text
 from node.sessions import calls
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
@@ -22,6 +21,7 @@ from node.sessions.index.annotations import Annotations, Change
 from node.sessions.index.entry_json import entry_json
 from node.store import Store
 from node.store.index import Body, HoldRelease, Index, IndexEntry
+from node.text.ordinary_text import normalise_text
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 

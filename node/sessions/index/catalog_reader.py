@@ -15,10 +15,10 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId
 from consensus.records import pack
-from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import Place
 from node.overlay.replica_protocol.index_pages import page_name
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.log import EventLog
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import pointer
 from node.sessions.index.annotations import Annotations

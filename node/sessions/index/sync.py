@@ -16,11 +16,11 @@ import trio
 
 from consensus.backoff import doubled
 from consensus.ids import NodeId
-from node.log import EventLog
 from node.net.host import Host
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.logs import TABLE as LOGS
 from node.overlay.feeds.logs import Learned
+from node.runtime.log import EventLog
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG, ERASE_LOG

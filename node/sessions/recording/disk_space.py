@@ -6,9 +6,9 @@ from typing import Final
 
 import trio
 
-from node.console import clock, size
 from node.exits import UnavailableError
 from node.store.chunks.files import ChunkFiles
+from node.text.console import clock, size
 
 TYPICAL_RATE: Final = 100_000
 """Bytes per second for a 1080p desktop in typical use, with its audit trail. Video playback needs five times that."""

@@ -14,8 +14,8 @@ import trio
 
 from consensus.ids import SessionId
 from consensus.records import pack
-from node.log import EventLog
 from node.net.host import Host
+from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import metadata_archive as dossier

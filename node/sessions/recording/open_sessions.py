@@ -8,7 +8,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.exits import UnavailableError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sessions.library import SessionLibrary, close_one, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import load_one

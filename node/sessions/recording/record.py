@@ -16,7 +16,6 @@ from node.exits import UnavailableError, UsageError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
-from node.request_fields import check_type
 from node.sessions.library import CLEANUP, CLEANUP_FAILED
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
@@ -32,6 +31,7 @@ from node.sessions.recording.request import NEEDS_AUDIT, PICK_WINDOW, RecordRequ
 from node.sessions.recording.spool import has_spool
 from node.store import StoreBusyError
 from node.store.migrate import ClusterUnavailableError
+from node.text.request_fields import check_type
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline import durable
@@ -44,8 +44,8 @@ from pipeline.sources.activity.audit_programs import EventSink, poll_programs
 from pipeline.stores import Ledger
 
 if TYPE_CHECKING:
-    from node.command_tor import CommandTor
     from node.sessions.timestamps.stamper import Stamper
+    from node.transport.command_tor import CommandTor
     from pipeline.sources.activity.audit_trace import DesktopTrace
     from pipeline.sources.portal.session import PortalSession
 
@@ -115,8 +115,8 @@ async def _start_stamper(home: Home, hosting: Hosting | None, stack: AsyncExitSt
     config = home.config()
     if config.timestamps != "on":
         return None
-    from node.command_tor import open_command_tor
     from node.sessions.timestamps.requests import open_stamper
+    from node.transport.command_tor import open_command_tor
 
     tor = hosting.tor if hosting else await stack.enter_async_context(open_command_tor(home, config))
     return await stack.enter_async_context(open_stamper(home, tor))
@@ -154,7 +154,7 @@ class _Recording:
         picks_window = request.window == PICK_WINDOW
 
         async def open_portal() -> "PortalSession":
-            from node.portal_access import open_desktop_portal
+            from node.sessions.recording.portal_access import open_desktop_portal
 
             session = open_desktop_portal(
                 self.home,

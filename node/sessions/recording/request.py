@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
-from node import value_parsers
 from node.exits import UsageError
-from node.request_fields import check_choices, check_field
+from node.text import value_parsers
+from node.text.request_fields import check_choices, check_field
 
 PICK_WINDOW: Final = "\0"
 """The value of `window` that lets the owner pick a window in the desktop's dialog. No title can contain it."""

@@ -14,11 +14,11 @@ from consensus.ids import Digest
 from node.exits import CommandError, reason
 from node.files.failures import clear_failure, load_failures, report_failure
 from node.home.replica_location import ReplicaLocation, directory_of, load_location
-from node.log import EventLog
 from node.net.host import Host
 from node.overlay.replica_protocol.host_messages import ReplicaDamaged, ReplicaFound, ReplicaMissing
 from node.overlay.replicas.custody_index import HeldReplica
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.log import EventLog
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.storage.replica_disk import CLAIM, DISK_FAILURE, MOVE_FAILURE, ReplicaDisk
 from node.sessions.storage.replica_move import move_replicas

@@ -11,7 +11,6 @@ from blake3 import blake3
 
 from consensus.ids import NodeId
 from consensus.merkle import SEGMENT, root
-from node.log import EventLog
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
@@ -19,6 +18,7 @@ from node.overlay.download_schedule import AuditDownload, DownloadOutcome, Downl
 from node.overlay.replica_protocol.host_messages import Challenged
 from node.overlay.replica_protocol.limits import Shedding
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.log import EventLog
 
 DEADLINE_S: Final = 2 * 3600.0
 """The timeout of one download, equal to the time that a storage node has to fetch a replica."""

@@ -14,13 +14,13 @@ from typing import Final
 import trio
 
 from consensus.calendar import Timeline
-from node.log import EventLog
 from node.net.host import Host
 from node.net.presence import Presence
 from node.network_spec.calls import DepartureProgress
 from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS, STORAGE_2, Advert
 from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.log import EventLog
 from node.store.chunks.replicas import ReplicaFiles
 
 POLL_S: Final = 60

@@ -21,12 +21,12 @@ from consensus.encoding import MalformedError
 from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, NodeId, SessionId
 from consensus.records import pack, unpack
-from node.log import EventLog
 from node.net.host import Host
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.logs import Learned
 from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index import metadata_archive, metadata_archive_parts

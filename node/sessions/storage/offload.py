@@ -19,8 +19,8 @@ import trio
 from consensus.ids import Digest
 from node.files.failures import clear_failure, report_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.log import EventLog
 from node.objectstore.versions import may_keep_versions
+from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.storage.offload_destination import OffloadSettings, destination_warnings
 from node.sessions.storage.tier_marker import TierMarker, TierRegistration

@@ -3,13 +3,13 @@
 from typing import Annotated, Final, TypedDict
 
 from consensus.ids import Millis
-from node.console import format_time
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_terms import describe_lease, lease_ms
 from node.network_spec.timeline import calendar_of
 from node.overlay.replicas.custody import TABLE
 from node.overlay.replicas.tenancy.lease_rows import OWN_RENEWAL, read_own_renewal
 from node.sessions.records import RowSource
+from node.text.console import format_time
 
 OVERDUE_MS: Final = 7 * 86_400_000
 """The time without a confirmed renewal after which the owner is warned, unless half the lease is shorter."""

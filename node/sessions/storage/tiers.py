@@ -20,7 +20,7 @@ def chunks_of(home: Home, *, quota_bytes: int = 0) -> TieredChunks:
 
 def offload_settings(home: Home) -> OffloadSettings:
     """Read the offloading settings of a data directory. Raises the errors of `Home.config`."""
-    from node.transport_setup import exit_socks_endpoint
+    from node.transport.setup import exit_socks_endpoint
 
     config = home.config()
     return OffloadSettings(

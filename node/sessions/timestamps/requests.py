@@ -8,7 +8,6 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
-from node.command_tor import CommandTor, open_command_tor
 from node.exits import CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
@@ -16,6 +15,7 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.timestamps.files import TimestampFiles
 from node.sessions.timestamps.stamper import AuthorityClient, Stamper, StampingResult, pending_jobs
+from node.transport.command_tor import CommandTor, open_command_tor
 
 RETRIED_SESSIONS_MAX: Final = 20
 """The number of earlier sessions whose missing timestamps a recording requests."""

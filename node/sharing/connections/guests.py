@@ -10,12 +10,12 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
-from node.ordinary_text import clean_line
 from node.sharing.calls import GuestRow
 from node.sharing.connections.deliveries import Deliveries
 from node.sharing.connections.pacing import FramePacer
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from node.value_parsers import line
+from node.text.ordinary_text import clean_line
+from node.text.value_parsers import line
 from pipeline.proofs.delivery import CHAT_TAG, ViewReceipt, tagged_box
 
 NOTES_BURST = 30

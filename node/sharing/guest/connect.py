@@ -9,7 +9,6 @@ from functools import partial
 import trio
 
 from consensus.ids import NodeId, SessionId
-from node.command_tor import open_command_tor
 from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError, UsageError
@@ -29,6 +28,7 @@ from node.sharing.links.link import PORT, DeviceLink, Link
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
 from node.sharing.tunnel import Arguments, Result
 from node.tor.transport import parse_multiaddr
+from node.transport.command_tor import open_command_tor
 from node.wallet.vault import Secrets
 
 

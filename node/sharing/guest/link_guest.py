@@ -11,7 +11,6 @@ from trio_websocket import HandshakeError
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
-from node.command_tor import CommandTor
 from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
 from node.net.websockets import wrap_client_stream
@@ -26,6 +25,7 @@ from node.sharing.links.websocket_stream import WebSocketStream
 from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.tor.onion import BadOnionError, parse_onion
 from node.tor.socks import DialFailedError
+from node.transport.command_tor import CommandTor
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import consent
 from pipeline.video.fmp4 import PIECE_BYTES_MAX

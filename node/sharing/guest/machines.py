@@ -7,13 +7,13 @@ from functools import partial
 from typing import ClassVar, Final
 
 from consensus.records import pack, unpack
-from node import value_parsers
 from node.exits import NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.files.state_file import DamagedConfigurationError, OnDamage, StateFile
 from node.home.data_directory import Home
-from node.pasted_text import clean
 from node.sharing.links.link import DeviceLink, is_link, read_link
+from node.text import value_parsers
+from node.text.pasted_text import clean
 from pipeline import durable
 
 _KEY_CHARACTERS: Final = 52

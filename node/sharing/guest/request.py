@@ -4,10 +4,10 @@ import os
 from dataclasses import dataclass, field
 
 from node.exits import UsageError
-from node.pasted_text import has_prefix
 from node.sharing.invitation import PREFIX, Invitation, read
 from node.sharing.links.link import DeviceLink, Link, is_link, read_link
 from node.sharing.reconnect_grants import SignedAgreement
+from node.text.pasted_text import has_prefix
 
 
 @dataclass(frozen=True, slots=True)

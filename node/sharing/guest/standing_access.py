@@ -5,7 +5,6 @@ import os
 import trio
 
 from consensus.records import pack
-from node.console import format_time
 from node.exits import CheckFailedError
 from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.guest.request import GrantAccess
@@ -13,6 +12,7 @@ from node.sharing.invitation import Invitation
 from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
 from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement
 from node.sharing.tunnel import DaemonCaller, open_tunnel, tunnel_target
+from node.text.console import format_time
 from node.wallet.reconnect_phrase import new_phrase, pair
 from pipeline.clock import wall_ms
 

@@ -23,11 +23,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Network
 from node.control.declaration import DaemonCall
 from node.exits import CheckFailedError, CommandError
-from node.log import EventLog
 from node.net.http import HttpConnection, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
 from node.net.websockets import wrap_server_stream
+from node.runtime.log import EventLog
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
 from node.sharing.circuits.messages import FEATURE

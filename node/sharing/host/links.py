@@ -6,7 +6,6 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.command_tor import CommandTor
 from node.home.data_directory import Home
 from node.net.serving import BACKLOG
 from node.sharing.connections.entrance import Entrance
@@ -18,6 +17,7 @@ from node.sharing.links.link import FINGERPRINT_BYTES, Link
 from node.sharing.links.link_onion import LinkWatch, publish_link
 from node.tor.onion import onion_of
 from node.tor.reachability import Reachability
+from node.transport.command_tor import CommandTor
 
 
 class LinkSharing:

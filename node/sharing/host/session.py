@@ -13,7 +13,6 @@ from consensus.records import pack
 from consensus.signing import KeyPair
 from node.alerts import queue_alert
 from node.alerts.anomalies import RefusedGuests
-from node.command_tor import CommandTor
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home, display, downloads
@@ -49,6 +48,7 @@ from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import AGAIN, GUESTS, OWNER
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.transport.command_tor import CommandTor
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from pipeline.proofs.link_guests import link_guest_incident, link_guests

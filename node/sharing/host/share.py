@@ -10,11 +10,9 @@ from pathlib import Path
 import trio
 
 from consensus.ids import NodeId
-from node.command_tor import open_command_tor
 from node.control.client import answers
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.request_fields import check_type
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
 from node.sessions.recording.recorder import Recorder
@@ -32,6 +30,8 @@ from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
 from node.sharing.host.virtual_desktop import fresh_desktop, prepare_session
 from node.sharing.input.devices import open_devices
 from node.sharing.sandbox.guest_folders import guest_folders
+from node.text.request_fields import check_type
+from node.transport.command_tor import open_command_tor
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import trio
 
-from node.command_tor import CommandTor
 from node.control.client import ask
 from node.exits import CommandError
 from node.net.serving import BACKLOG
@@ -18,6 +17,7 @@ from node.sharing.links.circuit_gateway import CircuitGateway
 from node.sharing.links.link_onion import LinkWatch, publish_link, publish_through
 from node.tor.onion import onion_of, parse_onion
 from node.tor.reachability import AddressState, Reachability
+from node.transport.command_tor import CommandTor
 
 
 class TemporaryOnions:

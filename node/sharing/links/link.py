@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.exits import ErrorId, UsageError
-from node.pasted_text import clean, splits_word
+from node.text.pasted_text import clean, splits_word
 from node.tor.onion import BadOnionError, Onion, parse_onion
 
 PORT: Final = 80

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import trio
 
-from node.command_tor import CommandTor
 from node.control.client import ask
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -20,6 +19,7 @@ from node.tor.external import ExternalTor
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import Onion, onion_of
 from node.tor.reachability import AddressState, Reachability, reachability_of
+from node.transport.command_tor import CommandTor
 
 WITHDRAW_S = 5.0
 PROBE_REQUEST = b"?"

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
-from node.console import clock, size
+from node.text.console import clock, size
 from pipeline.proofs.policy import Hours, Policy
 from pipeline.proofs.rights import RIGHT_NAMES
 

@@ -10,7 +10,6 @@ from zoneinfo import ZoneInfo
 
 from consensus.ids import NodeId
 from consensus.records import pack
-from node.console import clock, size
 from node.exits import UsageError
 from node.files.failures import reporting_failure
 from node.files.input_files import read_input
@@ -25,8 +24,9 @@ from node.sharing.policies.policy_lists import (
     file_patterns,
     window_patterns,
 )
-from node.value_parsers import SCREEN_MAX, InvalidValueError, decode_text, duration, key, line, settings
-from node.value_parsers import size as bytes_of
+from node.text.console import clock, size
+from node.text.value_parsers import SCREEN_MAX, InvalidValueError, decode_text, duration, key, line, settings
+from node.text.value_parsers import size as bytes_of
 from pipeline import durable
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 from pipeline.proofs.rights import RIGHT_NAMES

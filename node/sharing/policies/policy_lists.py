@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.errors import LucidError
 from node.sharing.policies.policy import quote_pattern
-from node.value_parsers import line
+from node.text.value_parsers import line
 
 Warn = Callable[[str], None]
 PATTERN_CHARACTERS: Final = 200

@@ -25,10 +25,10 @@ from typing import BinaryIO, Final, NamedTuple, Protocol
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.console import shell_word
 from node.exits import UnavailableError
 from node.store.chunks import fanout
 from node.store.chunks.files import ChunkFiles, Damage, file_size
+from node.text.console import shell_word
 from pipeline import durable
 
 RECENT: Final = 2

@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
+from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
 from node.files.file_lock import try_lock
-from node.secp256k1 import address_of
 from node.testbed.sandbox.ledger import (
     DAY_MS,
     BlockMoment,

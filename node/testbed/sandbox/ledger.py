@@ -19,7 +19,7 @@ from eth.db.atomic import AtomicDB
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, keccak256
-from node.secp256k1 import signer_of_digest
+from node.ethereum.secp256k1 import signer_of_digest
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.parameters import PARAMETERS
 from node.testbed.sandbox.wire import PERMISSION, TYPES, long, operation, sha256, without_zeros

@@ -18,9 +18,9 @@ from urllib.parse import parse_qsl, urlsplit
 import trio
 
 from node.exits import CommandError, UnavailableError
-from node.log import EventLog
 from node.net.http import HttpConnection, HttpRequest, NoHttp
 from node.net.serving import ConnectionServer
+from node.runtime.log import EventLog
 from node.testbed.sandbox.blocks import FAUCET, SOLID_AFTER, Sandbox
 from node.testbed.sandbox.events import EventApi
 from node.testbed.sandbox.fronts import CLOSED, HISTORY_QUERIES, KEY_HEADER, SOLID_ENDPOINTS, Front

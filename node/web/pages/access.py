@@ -11,7 +11,6 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node import value_parsers
 from node.access import actions
 from node.access.desktops.control import restart_desktop
 from node.access.devices import AccessDevice, AccessRecord, Factor, load_record
@@ -19,13 +18,14 @@ from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants, revoke_given_grant
 from node.access.overview import access_overview, client_key_text, saving_command, separation_warning
 from node.access.promotion import promote_guest
-from node.console import shell_word
 from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sharing.calls import DESKS
 from node.sharing.links.link import DeviceLink
 from node.sharing.policies.policy_file import read_policy
 from node.sharing.running_share import RunningShare
+from node.text import value_parsers
+from node.text.console import shell_word
 from node.wallet.sign_in_factors import otpauth
 from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, needs

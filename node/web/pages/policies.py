@@ -21,7 +21,7 @@ from node.sharing.files.filenames import clean
 from node.sharing.policies.policy import describe_policy
 from node.sharing.policies.policy_file import FIRST_LINE, LAST_LINE, InvalidPolicyError, parse_policy, read_policy
 from node.store.reading import Reader, has_store
-from node.value_parsers import line
+from node.text.value_parsers import line
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep

@@ -16,7 +16,7 @@ from node.payouts.address_requests.request_calls import (
     SetFeeShareArguments,
     SetPayoutAddressArguments,
 )
-from node.value_parsers import integer
+from node.text.value_parsers import integer
 from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep

@@ -7,7 +7,6 @@ from typing import Any, Final, cast
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.amounts import format_amount
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UsageError
 from node.home.data_directory import Home
@@ -26,7 +25,8 @@ from node.network_spec.network_file import NetworkTerms, combine, newer, qr_text
 from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import advise_on_nodes, check_keeps_stages, describe_stages, ledger_spans
 from node.payouts.stages.stage_calls import ADD_STAGE, REVIEW_STAGE, STAGE_PROGRESS, UPGRADE, StageArguments
-from node.value_parsers import dollars, payout_period
+from node.text.amounts import format_amount
+from node.text.value_parsers import dollars, payout_period
 from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep

@@ -44,8 +44,8 @@ from node.payouts.calls import (
     WaitArguments,
     accepted_fee,
 )
+from node.text.value_parsers import dollars, dollars_or_all
 from node.tron.addresses import format_address
-from node.value_parsers import dollars, dollars_or_all
 from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep

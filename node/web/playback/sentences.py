@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from node.ordinary_text import is_ordinary_line
+from node.text.ordinary_text import is_ordinary_line
 from node.web.pages.i18n import Localizer
 from pipeline.proofs.rights import Right
 

@@ -19,7 +19,6 @@ from consensus.ids import SessionId
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.ordinary_text import clean_line
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
 from node.sessions.index.lookup_client import annotations_of
@@ -27,6 +26,7 @@ from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import SessionRecords
 from node.sessions.storage.tiers import chunks_of
 from node.store.reading import Reader, has_store
+from node.text.ordinary_text import clean_line
 from node.web.accounts import Scope
 from node.web.pages.i18n import Localizer
 from node.web.playback.recordings import session_secret

@@ -17,7 +17,7 @@ from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_sp
 from node.sessions.export.coverage import Span, format_spans
 from node.sessions.export.file_names import export_name
 from node.sessions.read_home import closed_session, open_for_reading
-from node.value_parsers import InvalidValueError
+from node.text.value_parsers import InvalidValueError
 from node.wallet.passphrases import refuse_vault_passphrase
 from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Form, may_be_remote, needs

@@ -11,11 +11,11 @@ from fastapi.responses import Response
 
 from node.exits import ErrorId, UsageError
 from node.home.data_directory import Home
-from node.ordinary_text import fold_text
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import STATES, ListedSession, Selection, list_sessions
 from node.sessions.local import LocalSessions
-from node.value_parsers import span
+from node.text.ordinary_text import fold_text
+from node.text.value_parsers import span
 from node.web.daemon_client import DaemonClientDep
 from node.web.forms.refusals import about_field, refusals_of
 from node.web.forms.state import RefusedForm

@@ -11,7 +11,7 @@ from node.alerts import load_alerts
 from node.alerts.channels import channels_of, send_test_alert
 from node.exits import UsageError
 from node.home.data_directory import Home, is_desktop_session
-from node.transport_setup import open_exit_socks
+from node.transport.setup import open_exit_socks
 from node.wallet.passphrases import public_node_id
 from node.web.auth import OPERATOR, Authenticated, Form
 from node.web.daemon_client import DaemonClientDep

@@ -24,7 +24,7 @@ from node.home.settings import Config
 from node.home.settings_file import SettingsEdit
 from node.jobs.start_at_login import disable_login_start, enable_login_start
 from node.sessions.backup_destinations import is_bucket, location_of
-from node.value_parsers import line
+from node.text.value_parsers import line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on

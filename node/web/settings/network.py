@@ -33,7 +33,7 @@ from node.network_spec.calls import (
 )
 from node.network_spec.membership import former_network_file, former_networks, joined_network, terms_in
 from node.network_spec.storage_terms import storage_fields
-from node.value_parsers import decode_message, line
+from node.text.value_parsers import decode_message, line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on, status_of_error

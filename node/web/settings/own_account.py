@@ -7,7 +7,7 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.exits import CheckFailedError
-from node.value_parsers import line
+from node.text.value_parsers import line
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.auth import Authenticated, Form, accounts, check_totp, requires_login
 from node.web.errors import forms_on

@@ -7,8 +7,8 @@ from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response
 
 from consensus.ids import NodeId
-from node import value_parsers
 from node.exits import UsageError
+from node.text import value_parsers
 from node.volunteering.limits import limit_owner, parse_limit
 from node.volunteering.usage import list_owners
 from node.web.auth import OPERATOR, Form

@@ -23,8 +23,8 @@ from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import INITIAL_SETTINGS, Config
 from node.objectstore.backends import ObjectStore
-from node.transport_setup import open_exit_socks
-from node.value_parsers import line
+from node.text.value_parsers import line
+from node.transport.setup import open_exit_socks
 from node.wallet.passphrases import open_typed, vault_bytes
 from node.wallet.vault import Secrets
 from node.web.folders import found_backups, picked_folder

@@ -15,8 +15,8 @@ from node.admin_log.files import LogFiles
 from node.alerts import load_alerts
 from node.exits import CheckFailedError
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.net.http import send_request
+from node.runtime.log import EventLog
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.links.sign_in_messages import read_ticket
 from node.sharing.protocol import SharingMessageKind as Kind

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from node.access.gateway import UNKNOWN_VISIT, AccessGateway
 from node.access.sign_in import WRONG
 from node.exits import CheckFailedError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sharing.links.gateway_connections import STRANGERS_MAX
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX, SignIn, read_request
 from node.sharing.protocol import SharingMessageKind as Kind

@@ -15,9 +15,9 @@ from node.access.devices import change_refusal, editing
 from node.access.managing.changes import DeviceChange, change_device
 from node.admin_log.files import LogFiles
 from node.cli import main
-from node.console import Console
 from node.exits import UnavailableError
 from node.sessions.device_notes import device_in, device_note
+from node.text.console import Console
 from node.wallet.sign_in_factors import is_passphrase
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Incident
@@ -54,7 +54,7 @@ def test_person_is_asked_whose_device_it_is_and_a_script_is_not(home, monkeypatc
 @pytest.mark.parametrize(("is_typed", "prefix"), [(True, ""), (False, "setsid")])
 def test_command_under_sudo_counts_as_typed_only_if_sudo_was(tmp_path, is_typed, prefix):
     (sudo := tmp_path / "sudo").symlink_to(shutil.which("sh"))
-    code = "from node.console import _leads_process_group as leads; print(leads())"
+    code = "from node.text.console import _leads_process_group as leads; print(leads())"
     command = [sudo, "-c", f'{prefix} "$0" -c "$1"; true', sys.executable, code]
     assert subprocess.check_output(command, start_new_session=is_typed, text=True) == f"{is_typed}\n"
 

@@ -17,7 +17,7 @@ from node.access.devices import load_record, note_expiries
 from node.access.reports import AccessReports
 from node.access.sign_in import DELAY_MAX_S, WRONG, SignInGuard, delay_s
 from node.exits import CheckFailedError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sharing.links.sign_in_messages import SignIn, read_request, signed_request
 from node.sharing.policies.policy_file import parse_policy
 from node.wallet.sign_in_factors import code_at

@@ -12,13 +12,13 @@ from consensus.ids import Address, Millis
 from node.accounts.rewards_api import RewardsApi
 from node.chain.execution.index import number_key
 from node.commands.money import earnings
-from node.console import Console
 from node.control.server import ControlServer
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.testbed.doubles.memory_store import MemoryStore
+from node.text.console import Console
 from tests.node.chain.branches import ME, SPEC
 from tests.node.chain.governance_hall import Hall
 from tests.node.control.declared import checked_call

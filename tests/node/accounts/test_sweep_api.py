@@ -10,8 +10,8 @@ from node.accounts.sweep_api import RESERVE_WEI, SweepApi
 from node.chain.execution.evm import Grant
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.outbox import Outbox
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.chain.branches import ME, SPEC
 from tests.node.chain.governance_hall import Hall, served

@@ -16,9 +16,9 @@ from node.admin_log.files import LogFiles
 from node.commands import options
 from node.commands.job import JobConsole
 from node.commands.logged import local_actor, log_job_session, run_logged
-from node.console import Console
 from node.health.check_home import check_admin_log
 from node.home.data_directory import Home
+from node.text.console import Console
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
 from tests.system.breaking import namespace_error, within_namespaces
 
@@ -189,7 +189,7 @@ def test_verify_log_ignores_a_file_of_that_name(recorded: str, typed: Typed, tmp
 def test_only_a_person_is_asked_for_a_reason(tmp_path: Path, job_control: str, reason: str) -> None:
     """An interactive shell has job control. A script has none, although it shares the terminal."""
     (tmp_path / "ask.py").write_text(
-        "import sys; from pathlib import Path; from node.console import Console\n"
+        "import sys; from pathlib import Path; from node.text.console import Console\n"
         "Path(sys.argv[1]).write_text(Console(False).ask_reason('Why?'))"
     )
     keyboard, terminal = pty.openpty()

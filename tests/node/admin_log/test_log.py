@@ -21,7 +21,7 @@ from node.admin_log.signing import keep_signed
 from node.admin_log.verification import verify_folder, verify_lines
 from node.admin_log.writer import AdminLog
 from node.exits import CheckFailedError, UsageError
-from node.log import EventLog
+from node.runtime.log import EventLog
 from tests.system.waiting import within
 
 KEY = KeyPair.from_seed(bytes(range(32)))

@@ -16,7 +16,7 @@ from node.alerts.delivery import AlertSender
 from node.alerts.rules import MINUTE_MS
 from node.health.monitor import check_once
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import unlock
 from pipeline.clock import wall_ms

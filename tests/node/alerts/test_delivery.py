@@ -19,7 +19,7 @@ from node.exits import UnavailableError, UsageError
 from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.log import EventLog
+from node.runtime.log import EventLog
 from tests.examples import examples
 from tests.node.alerts.receivers import receiver
 from tests.node.backup.servers import socks_to

@@ -10,7 +10,7 @@ from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import RETRY_S, DesktopAlerts
 from node.home.data_directory import Home
 from node.home.settings_file import SettingsFollower
-from node.log import EventLog
+from node.runtime.log import EventLog
 
 
 @pytest.fixture

@@ -11,7 +11,6 @@ from consensus.ids import Digest, SessionId
 from node.backup.restores.trial import replace_original
 from node.backup.scheduler import back_up_job
 from node.cli import main
-from node.console import Console
 from node.health.status import protection_status, stored_status
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
@@ -23,6 +22,7 @@ from node.sessions.open_home import open_for_writing
 from node.sessions.storage.offload import ChunkOffloader
 from node.sessions.storage.tiers import offload_settings
 from node.store import Put
+from node.text.console import Console
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
 from tests.node.backup.machines import Machine, files_in

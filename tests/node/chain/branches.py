@@ -14,8 +14,8 @@ from node.chain.execution.transactions import Transaction, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.mempool import Mempool
 from node.chain.outbox import Outbox
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.consensus.worlds import named
 

@@ -5,7 +5,7 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import sign
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)

@@ -26,7 +26,7 @@ from node.chain.execution.evm import Attributes, Grant
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.chain.outbox import Outbox
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 from tests.node.chain.branches import LEADER, SPEC, Branches
 from tests.system.waiting import PATIENCE_S

@@ -17,7 +17,7 @@ from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 SECRETS = [bytes([number]) * 32 for number in range(1, 7)]

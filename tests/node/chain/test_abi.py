@@ -4,7 +4,7 @@ import eth_abi
 import pytest
 from eth_abi.exceptions import EncodingError
 
-from node.abi import encode
+from node.ethereum.abi import encode
 
 WORD, ACCOUNT = bytes(range(32)), bytes(range(20))
 ITEMS = [0, 255, 256, -1, 2**256 - 1, 2**256, True, False, b"", WORD, ACCOUNT, (7, ACCOUNT, True), (7, [1]), (7,)]

@@ -13,7 +13,7 @@ from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.rows import MemoryRows
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.node.chain.busy_blocks import SECRETS, SPEC, append_block, attributes
 
 

@@ -16,7 +16,7 @@ from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.voting.token_holders import balances
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from node.store.chainrows import bundle, open_rows
 from node.store.damage_reports import DatabaseDamagedError
 from tests.consensus.worlds import NETWORK, ChainBuilder, named

@@ -32,8 +32,8 @@ from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
 from node.daemon.chain_retention import ChainRetention, CopiedRows
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.sessions.onchain import anchor_evidence
 from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore

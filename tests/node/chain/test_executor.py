@@ -19,9 +19,9 @@ from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, ope
 from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.executor import Executor, PayloadRefusedError, WorkerCrashedError
+from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
 from node.runtime import worker_rpc
-from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component

@@ -20,10 +20,10 @@ from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import read, sign
 from node.chain.executor import PayloadRefusedError, WorkerCrashedError
 from node.chain.follower import TOPIC, Chain
-from node.log import EventLog
+from node.ethereum.secp256k1 import address_of
 from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
 from node.overlay.pubsub.topics import Delivered, Publish
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 BUILDER = ChainBuilder(2)

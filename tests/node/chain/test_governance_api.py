@@ -26,12 +26,12 @@ from node.chain.voting.governance_api import GovernanceApi
 from node.chain.voting.governed_parameters import FIXED
 from node.commands.money import governance
 from node.commands.money.governance import _DESCRIPTIONS, _format_overview
-from node.console import Console, format_time
+from node.ethereum.secp256k1 import address_of
 from node.exits import CheckFailedError, UsageError
 from node.home.data_directory import Home
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
+from node.text.console import Console, format_time
 from node.tron.addresses import format_address
 from tests.consensus.worlds import ChainBuilder
 from tests.contracts.world import World

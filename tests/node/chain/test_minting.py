@@ -19,7 +19,7 @@ from node.chain.execution.index import read_receipts
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component

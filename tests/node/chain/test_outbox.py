@@ -29,8 +29,8 @@ from node.chain.final_calls import FinalCalls
 from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.chain.outbox import TRIES, CallState, CallStatus, Outbox
 from node.chain.outbox_rows import WantedCall, read_wanted
-from node.log import EventLog
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.consensus.worlds import named

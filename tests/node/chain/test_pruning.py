@@ -18,7 +18,7 @@ from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.pruning import ChainPruner
 from node.chain.voting.token_holders import accounts_in, blocks_between
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
 from tests.node.chain.branches import ME
 from tests.node.chain.busy_blocks import SECRETS, SPEC, append_block, attributes

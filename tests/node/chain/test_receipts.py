@@ -23,7 +23,7 @@ from node.chain.execution.receipts import (
 )
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from tests.consensus.worlds import named
 
 SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)

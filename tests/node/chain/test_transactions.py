@@ -15,7 +15,7 @@ from consensus.ids import Address
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT
 from node.chain.execution.transactions import hash_of, intrinsic_gas, read, sign
 from node.chain.outbox_rows import BYTES_MAX
-from node.secp256k1 import HALF_ORDER, address_of
+from node.ethereum.secp256k1 import HALF_ORDER, address_of
 from tests.node.chain.nested_rlp import nested
 
 CHAIN = 1_280

@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from node.call_catalog import CALLS
 from node.control.declaration import DaemonCall
 from node.control.schema import mismatches
 from node.control.server import ControlServer, Request
+from node.web.call_catalog import CALLS
 
 
 def assert_declared(name: str, result: object) -> None:

@@ -19,7 +19,7 @@ from node.control import client
 from node.control.client import DaemonUnresponsiveError, NoDaemonError, answers, ask
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.log import EventLog
+from node.runtime.log import EventLog
 
 
 @asynccontextmanager

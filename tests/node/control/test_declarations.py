@@ -9,7 +9,6 @@ import pytest
 import trio
 from fastapi import FastAPI
 
-from node.call_catalog import BY_FEATURE, CALLS
 from node.control.client import DaemonStartingError, ask
 from node.control.schema import check_arguments, fields_of, mismatches
 from node.control.server import ControlServer, Request
@@ -20,6 +19,7 @@ from node.sessions.open_home import open_store
 from node.store import Put
 from node.web import openapi
 from node.web.accounts import Scope
+from node.web.call_catalog import BY_FEATURE, CALLS
 from tests.node.web.clients import bearer, served
 
 RELEASED_ROUTES = """
@@ -60,7 +60,7 @@ def test_no_two_calls_have_the_same_name() -> None:
 
 
 def test_declarations_import_nothing_heavy() -> None:
-    script = "import sys, node.call_catalog; print(*sys.modules)"
+    script = "import sys, node.web.call_catalog; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout.split()
     assert "node.payouts.calls" in loaded
     assert not {"trio", "pydantic", "nacl", "lmdb", "eth", "node.home.data_directory"} & {*loaded}

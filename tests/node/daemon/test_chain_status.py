@@ -21,12 +21,12 @@ from consensus.replicas.storage import Storage, StoredChunk, StoredSession
 from node.commands.getting_started.status import _chain
 from node.commands.library.sessions import _format_storage
 from node.commands.money import explain
-from node.console import Console
 from node.control.server import Request
 from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
 from node.daemon.status_api import StatusApi
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.text.console import Console
 from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import named
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.call_catalog import CALLS
 from node.exits import UsageError
+from node.web.call_catalog import CALLS
 from tests.node.control.declared import checked_call
 from tests.node.sessions.networks import Network, record, until
 from tests.pipeline.sessions import small

@@ -21,9 +21,9 @@ from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.libp2p.swarm import Libp2pSwarm
-from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import Carrier
+from node.runtime.log import EventLog
 from node.sessions.open_home import OpenHome
 from node.store.chunks.files import ChunkFiles
 from node.testbed.doubles.loopback_tor import LoopbackOnions
@@ -31,7 +31,7 @@ from node.testbed.doubles.memory_store import MemoryStore
 from node.tor.onion import onion_of
 from node.tor.rotation import OVERLAP_MS, RotatingOnion
 from node.tor.transport import OnionTransport, multiaddr
-from node.transport_setup import onion_keys, onion_since, save_onion_keys
+from node.transport.setup import onion_keys, onion_since, save_onion_keys
 from node.wallet.vault import Secrets
 from tests.node.sessions.networks import Network, until
 

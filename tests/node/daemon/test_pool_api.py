@@ -13,10 +13,10 @@ from consensus.machine.pool_terms import new_terms
 from node.chain.pool_api import read_code, write_code
 from node.cli import parser
 from node.commands.money.pool import _format_own_state, _format_pool_state, _format_terms
-from node.console import Console
 from node.exits import CheckFailedError, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
+from node.text.console import Console
 from node.wallet.vault import Secrets
 from tests.consensus.worlds import NETWORK, key
 from tests.node.control.declared import checked_call

@@ -16,7 +16,7 @@ from node.daemon.self_repair import NEEDED_FILES_MAX, REBUILDS_MAX, SelfRepair
 from node.exits import UnavailableError
 from node.files.failures import load_failures
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import Delete, Put, inspection, redofile, salvage

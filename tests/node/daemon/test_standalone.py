@@ -10,18 +10,18 @@ import httpx
 import pytest
 import trio
 
-from node.call_catalog import CALLS
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.joining.link import JoinLink
-from node.log import EventLog
 from node.net import loopback
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.runtime.log import EventLog
 from node.testbed.devnet import create_nodes
-from node.transport_setup import open_standalone_tor
+from node.transport.setup import open_standalone_tor
 from node.web.accounts import Accounts
+from node.web.call_catalog import CALLS
 from pipeline.child import child
 from tests.reservations import free_port
 from tests.system.homes import typed, typed_here

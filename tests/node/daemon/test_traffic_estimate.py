@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from node.commands.traffic_text import show_expected_traffic, traffic_lines
-from node.console import Console, size
 from node.overlay.consensus import witness_frames
 from node.overlay.expected_traffic import monthly_bytes
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.limits import ReplicateLimits
+from node.text.console import Console, size
 from tests.node.control.declared import checked_call
 from tests.node.sessions.networks import Network
 

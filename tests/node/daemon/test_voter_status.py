@@ -14,7 +14,6 @@ from consensus.blocks.finality import is_quorum, quorum_size
 from consensus.members.endorsement import Ballot
 from node.cli import parser
 from node.commands.operation import voters
-from node.console import Console
 from node.daemon.chain_status import chain_status
 from node.daemon.voter_api import VoterApi
 from node.daemon.voter_status import endorsers, last_traces, role_of
@@ -25,6 +24,7 @@ from node.health.finality import describe_finality, describe_wait, explain_stall
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
+from node.text.console import Console
 from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
 from tests.node.daemon.finality import CALENDAR, finality

@@ -17,8 +17,8 @@ import tests.conftest  # noqa: F401 - the guards against outside connections
 from node import cli
 from node.alerts import overflow
 from node.health import check_network, check_system
+from node.health.state_catalog import STATE_FILES
 from node.search import ocr_check
-from node.state_catalog import STATE_FILES
 from node.store import disk_full
 from node.upkeep import scheduler
 from node.wallet import sign_in_factors, vault

@@ -14,7 +14,7 @@ from node.access.reports import AccessReports
 from node.access.sign_in import SignInGuard
 from node.exits import DONE, NO
 from node.health.monitor import check_once
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sharing.links.sign_in_messages import SignIn
 from node.sharing.policies.policy_file import read_policy
 from node.sharing.reconnect_grants import Agreements

@@ -8,11 +8,11 @@ from node.admin_log.entries import SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
 from node.alerts.state import HealthState, store_health_state
 from node.exits import UsageError
+from node.health.lost_files import find_losses, remember_files
 from node.home.data_directory import Home
-from node.lost_files import find_losses, remember_files
 from node.moving.switching import next_network
 from node.sharing.policies.policy_file import enclose_saved_policies, parse_policy
-from node.transport_setup import onion_seed
+from node.transport.setup import onion_seed
 
 pytestmark = pytest.mark.component
 RELEASED_POLICY = (

@@ -39,14 +39,14 @@ from node.payouts.batches.batch import BatchFile, PayrollBatch
 from node.payouts.batches.send_problems import note_problem
 from node.payouts.payrolls.due_file import DuePeriod, store_due
 from node.payouts.stages.stage_change import AppliedStages
-from node.portal_access import token_file
 from node.runtime.entrypoint import explain
 from node.sessions.open_home import open_for_writing
+from node.sessions.recording.portal_access import token_file
 from node.sessions.storage import store_location
 from node.sessions.storage.offload import ChunkOffloader, _Position
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
-from node.transport_setup import onion_keys, onion_seed
+from node.transport.setup import onion_keys, onion_seed
 from node.updates.preferences import request_update
 from node.wallet.passphrases import unlock
 from node.wallet.sign_in_factors import STEP_S, code_at

@@ -25,7 +25,7 @@ from node.payouts.batches.batch import BatchFile, PayrollBatch
 from node.payouts.batches.batch_files import find_rivals
 from node.payouts.batches.send_problems import note_problem
 from node.proofs.vault_check import vault_and_keys
-from node.transport_setup import onion_keys
+from node.transport.setup import onion_keys
 from node.updates.preferences import UPDATE_PREFERENCES, load_preferences, request_update
 from node.updates.status import update_status
 from node.wallet.passphrases import public_node_id

@@ -21,7 +21,7 @@ from node.health.check_home import NAMED_FILES, check_failures, check_state_file
 from node.health.monitor import WEEK_MS, check_once
 from node.health.status import status_of
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sharing.invitation import MESSAGE_BYTES_MAX
 from pipeline.clock import wall_ms
 
@@ -144,7 +144,9 @@ def test_the_check_of_the_vault_reads_it_once(home, monkeypatch):
 
 def test_the_monitor_parses_changed_and_damaged_files_and_all_once_a_week(home, monkeypatch):
     parse = Mock(wraps=int)
-    monkeypatch.setattr("node.state_catalog.STATE_FILES", [StateFile("*.count", parse, OnDamage.IGNORE, "it is lost")])
+    monkeypatch.setattr(
+        "node.health.state_catalog.STATE_FILES", [StateFile("*.count", parse, OnDamage.IGNORE, "it is lost")]
+    )
 
     def check(now):
         parse.reset_mock()
@@ -174,4 +176,4 @@ def test_connect_refuses_an_oversized_file(home, tmp_path, capsys, excess):
 def test_the_monitor_starts_without_the_parsers_of_all_features():
     code = "import sys, node.health.monitor; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert not {"node.state_catalog", "node.lost_files"}.intersection(modules)
+    assert not {"node.health.state_catalog", "node.health.lost_files"}.intersection(modules)

@@ -8,13 +8,13 @@ import pytest
 from node.alerts.state import HealthState, store_health_state
 from node.cli import main
 from node.commands.operation.network import _report_joined
-from node.console import format_time
 from node.health.check_home import all_records
 from node.health.doctor import check_daemon
 from node.health.status import status_of
 from node.home.data_directory import Home
 from node.store.chainrows import open_rows
 from node.store.damage_reports import recording_crashes
+from node.text.console import format_time
 
 
 @pytest.fixture

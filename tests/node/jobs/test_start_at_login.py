@@ -10,11 +10,11 @@ import pytest
 from node.alerts import AlertState, load_alerts
 from node.cli import main
 from node.commands.backup_reminders import offer_login_start
-from node.console import Console
 from node.health.status import failed_work
 from node.home.data_directory import Home
 from node.jobs import at_login
 from node.jobs.start_at_login import login_start
+from node.text.console import Console
 from tests.node.jobs.login_commands import Run, home, run
 
 __all__ = ["home", "run"]

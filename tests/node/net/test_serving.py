@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from node.log import EventLog, ListenerLog
 from node.net.serving import ConnectionServer
+from node.runtime.log import EventLog, ListenerLog
 
 
 class ExhaustedListener(trio.abc.Listener[trio.SocketStream]):

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from node.files.failures import load_failures
-from node.log import EventLog
 from node.net.traffic import MonthlyTraffic, TrafficMeter
 from node.overlay.replica_protocol.limits import Shedding
+from node.runtime.log import EventLog
 
 
 class Line:

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 import trio
 
 from consensus.ids import Address
-from node.log import EventLog
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.network_spec.payout_config import Payouts
 from node.payouts.tron_account_api import TronAccountApi
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers

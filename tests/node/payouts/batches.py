@@ -2,9 +2,9 @@
 
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.rewards.revenue import USDT
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import Approval, KycAttestation, PayrollBatch, PayrollPayment, to_attest, transactions
-from node.secp256k1 import address_of, sign_digest
 from node.tron.transactions import txid
 
 KEYS = [bytes([at]) * 32 for at in range(1, 8)]

@@ -5,9 +5,9 @@ from io import StringIO
 import trio
 
 from node.cli import Invocation, _lazy_parser
-from node.console import Console
 from node.exits import CommandError
 from node.home.data_directory import Home
+from node.text.console import Console
 
 
 async def typed(home: Home, *words: str) -> tuple[int, str]:

@@ -16,9 +16,8 @@ import trio
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX
 from node.control.server import ControlServer, Request
-from node.log import EventLog
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
 from node.payouts.batches.batch_api import PayoutPauseApi
@@ -29,11 +28,12 @@ from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
 from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.store import Store
 from node.store.lmdb import LmdbStore
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.sandbox.process import RunningSandbox, sandbox
+from node.text.amounts import TRX
 from node.tron import routers
 from node.tron.outbox import TronOutbox
 from node.tron.reader import read_balance

@@ -12,13 +12,13 @@ from consensus.ids import Millis
 from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
 from node.commands.money import earnings, payroll, statement
-from node.console import Console
 from node.control.server import ControlServer
 from node.home.data_directory import Home
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.testbed.doubles.memory_store import MemoryStore
+from node.text.console import Console
 from tests.node.chain.branches import ME
 from tests.node.control.declared import checked_call
 from tests.node.payouts.periods import BOUGHT, CALENDAR, TRON, Paid, calculator_of, history, period_end

@@ -13,6 +13,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.payouts.batches.batch import (
     BatchFile,
     PayoutAddress,
@@ -26,7 +27,6 @@ from node.payouts.batches.batch import (
     with_attestations,
 )
 from node.payouts.payrolls.payroll import payment_id
-from node.secp256k1 import address_of, sign_digest
 from node.tron import routers
 from node.tron.transactions import ContractCall, read
 from tests.node.payouts.batches import (

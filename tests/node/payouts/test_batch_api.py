@@ -14,14 +14,14 @@ from consensus.ids import Address, Millis
 from consensus.records import pack
 from node.control.client import memory_file
 from node.control.server import ControlServer
-from node.log import EventLog
+from node.ethereum.secp256k1 import address_of
 from node.payouts.batches.batch import read_batch
 from node.payouts.batches.batch_api import BatchApi, PayoutPauseApi
 from node.payouts.batches.inbox import BatchInbox
 from node.payouts.batches.signature_exchange import SignatureExchange
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.multisig.treasury_api import TreasuryApi
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 from tests.node.control.declared import checked_call
 from tests.node.net.swarms import SocketRig
 from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, FixedPayroll, paying, sending

@@ -13,7 +13,6 @@ import trio
 from consensus.records import pack
 from node.cli import parser
 from node.commands.confirming import describe_cost, explain_interruption
-from node.console import Console
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.data_directory import Home
@@ -24,6 +23,7 @@ from node.payouts.batches.batch_api import PayoutSetupApi
 from node.payouts.batches.kyc import kyc_hash
 from node.payouts.calls import REVIEW_BATCH, SEND_BATCH, SendBatchArguments, SendBatchResult
 from node.testbed.devnet import create_nodes
+from node.text.console import Console
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
 from node.wallet.passphrases import unlock

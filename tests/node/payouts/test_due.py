@@ -14,7 +14,6 @@ from consensus.rewards.revenue import USDT
 from node.alerts.rules import evaluate_rules
 from node.health import monitor
 from node.health.status import status_of
-from node.log import EventLog
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayoutAddress
 from node.payouts.batches.inbox import incomplete_periods
@@ -23,6 +22,7 @@ from node.payouts.payrolls.due_file import FILE, SHOWN_MS, DuePeriod, describe_a
 from node.payouts.payrolls.due_watch import DueWatcher
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.log import EventLog
 from node.tron import routers
 from node.tron.transactions import ContractCall
 from tests.node.payouts.commands import typed

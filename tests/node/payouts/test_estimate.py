@@ -7,12 +7,12 @@ import pytest
 
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX
+from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError, UsageError
 from node.payouts.batches.prepare import FEE_MAX
 from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup
-from node.secp256k1 import address_of
+from node.text.amounts import TRX
 from node.tron.addresses import format_address
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps

@@ -9,8 +9,8 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import CheckFailedError, UnavailableError
-from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import BatchFile
 from node.payouts.batches.prepare import BatchBuilder
@@ -21,7 +21,7 @@ from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calcula
 from node.payouts.stages.double_payment import StageHandover
 from node.payouts.stages.stage_change import APPLIED, OUTDATED, AppliedStages
 from node.payouts.stages.stage_plans import check_elected
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.payout_demo import TRX
 from node.tron import routers

@@ -24,11 +24,11 @@ from node.chain.old_blocks import export_receipts, import_payloads
 from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.settings import Config
-from node.log import EventLog
 from node.payouts.books.received import STEP_MS, PaymentsSeen, SeenPayment, find_payments
 from node.payouts.payrolls import period_close
 from node.payouts.payrolls.payroll import Payroll, payment_id
 from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
+from node.runtime.log import EventLog
 from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.responses import TronLog

@@ -7,6 +7,7 @@ import pytest
 
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
+from node.ethereum.secp256k1 import sign_digest
 from node.exits import UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import SIGNING
@@ -16,7 +17,6 @@ from node.payouts.books.income import NEVER, TransferReader, ignore_progress
 from node.payouts.books.received import SeenPayment, find_payments
 from node.payouts.books.statement import Bookkeeper, Fund, funds_after
 from node.payouts.payrolls.payroll import PeriodSpan, payment_id
-from node.secp256k1 import sign_digest
 from node.testbed.sandbox.blocks import FAUCET_ADDRESS
 from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers

@@ -13,13 +13,13 @@ import trio
 from consensus.ids import Address, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.payouts.batches.batch import BatchFile, net
 from node.payouts.batches.disburse import PayoutSender
 from node.payouts.batches.preflight import BatchChecker
 from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
 from node.testbed.doubles.memory_store import MemoryStore
+from node.text.amounts import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import Delegate, FreezeTrx, Staked

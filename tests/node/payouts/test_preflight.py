@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from consensus.rewards.revenue import USDT
-from node.amounts import TRX
+from node.ethereum.secp256k1 import address_of
 from node.exits import CheckFailedError, UnavailableError
 from node.payouts.batches.batch import PayrollBatch
 from node.payouts.batches.disburse import PayoutSender
 from node.payouts.batches.send_problems import read_problems
-from node.secp256k1 import address_of
+from node.text.amounts import TRX
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.responses import OutcomeState

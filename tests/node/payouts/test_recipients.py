@@ -10,7 +10,7 @@ import trio
 from consensus.ids import Address, Digest
 from node.commands.confirming import confirm_irreversible
 from node.commands.money.payout_setup import describe_setup
-from node.console import Console
+from node.ethereum.secp256k1 import sign_digest
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch_api import PayoutSetupApi
@@ -19,7 +19,7 @@ from node.payouts.multisig.treasury import multisig_permissions
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.payouts.recipients import known_accounts, read_recipient
 from node.payouts.transaction_review import transaction_problem
-from node.secp256k1 import sign_digest
+from node.text.console import Console
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, ContractCall, Deploy, Operation, TrxTransfer, deployed_at, draft, txid

@@ -17,8 +17,8 @@ from consensus.rewards.revenue import USDT
 from node.chain.contract_calls import Order, approve
 from node.chain.execution.transactions import sign
 from node.chain.outbox import Outbox
+from node.ethereum.secp256k1 import address_of
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.log import EventLog
 from node.network_spec.network_file import StagedTerms
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import PayoutStage
@@ -30,7 +30,7 @@ from node.payouts.batches.batch import BatchFile, PayoutAddress, PayrollBatch, P
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.payrolls.payroll import PeriodSpan, Snapshot, calculate_payroll
 from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from tests.node.chain.branches import ME, SECRET, SPEC

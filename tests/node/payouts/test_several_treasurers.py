@@ -10,13 +10,13 @@ import pytest
 import trio
 
 from consensus.rewards.revenue import USDT
-from node.amounts import format_amount
 from node.net.nursery import run_concurrently
 from node.payouts.multisig.reclaiming import advise_reclaim
+from node.text.amounts import format_amount
+from node.text.value_parsers import dollars
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.router_state import pending_change, settings_of
-from node.value_parsers import dollars
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payer import PayingNetwork, paying
 from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, Signers, close_period, in_tmp, signers_of

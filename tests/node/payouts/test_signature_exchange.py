@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from consensus.ids import Address, Millis, Network, NodeId
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import CheckFailedError
-from node.log import EventLog
 from node.payouts.batches.batch import BatchFile, merge_batches, with_attestations
 from node.payouts.batches.inbox import BATCHES_MAX, BatchInbox, list_batches
 from node.payouts.batches.signature_exchange import NO, NOT_ADMITTED, PROTOCOL, YES, SignatureExchange, _proof
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from tests.node.net.swarms import Node, SocketRig, until
 from tests.node.payouts.batches import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, kyc_attestation
 

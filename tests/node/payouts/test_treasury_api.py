@@ -17,15 +17,15 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest
 from node.cli import main
 from node.control.server import ControlServer
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.multisig.transaction_files import read_transaction, sign_transaction
 from node.payouts.multisig.treasury import multisig_permissions
 from node.payouts.multisig.treasury_api import TreasuryApi
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS
 from node.testbed.sandbox.process import sandbox

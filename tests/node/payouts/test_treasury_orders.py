@@ -10,6 +10,7 @@ import trio
 from consensus.ids import Digest
 from consensus.rewards.revenue import USDT
 from node.control.client import ask
+from node.ethereum.secp256k1 import address_of
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.membership import network_of
 from node.payouts.batches.kyc import conceal, kyc_hash
@@ -24,7 +25,6 @@ from node.payouts.multisig.setup import PayoutSetup
 from node.payouts.payrolls.payroll import payment_id
 from node.payouts.payrolls.payroll_api import _receipt
 from node.payouts.stages.double_payment import check_pair
-from node.secp256k1 import address_of
 from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.addresses import format_address

@@ -10,13 +10,13 @@ import trio
 
 from consensus.ids import Address, Digest
 from node.cli import parser
-from node.console import Console
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.tron_account_api import TronAccountApi
+from node.runtime.log import EventLog
+from node.text.console import Console
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.transactions import (

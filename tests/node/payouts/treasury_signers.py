@@ -13,8 +13,8 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from node.cli import main
 from node.control.server import ControlServer
+from node.ethereum.secp256k1 import address_of
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.books.statement_api import TreasuryBooks
@@ -23,7 +23,7 @@ from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
 from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
-from node.secp256k1 import address_of
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox

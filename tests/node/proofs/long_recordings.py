@@ -17,11 +17,11 @@ import trio.testing
 from PIL import Image, ImageDraw
 
 from consensus.ids import Millis
-from node.console import clock
 from node.home.data_directory import Home
 from node.sessions.export.playback import Recording
 from node.sessions.open_home import open_store
 from node.store.chunks.files import ChunkFiles
+from node.text.console import clock
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import sign
 from pipeline.sealing.chunk import Bounds

@@ -10,7 +10,7 @@ from node.exits import ErrorId, UnavailableError, UsageError
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_plan import ExcerptLimit, plan_excerpt
 from node.proofs.excerpt_selection import ExcerptSelection, parse_span
-from node.value_parsers import InvalidValueError
+from node.text.value_parsers import InvalidValueError
 from pipeline.excerpts.container import read_excerpt, write_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.proofs.handover_record import Recipient

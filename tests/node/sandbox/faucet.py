@@ -3,7 +3,7 @@
 from typing import Any
 
 from consensus.ids import Digest
-from node.secp256k1 import sign_digest
+from node.ethereum.secp256k1 import sign_digest
 from node.testbed.sandbox.process import RunningSandbox
 from node.tron.transactions import BlockRef, SignedTransaction, draft, txid
 

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus.ids import Address, Digest, keccak256
-from node.secp256k1 import address_of, sign_digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
 from node.testbed.sandbox.wallet_api import WalletApi
 from node.tron.addresses import format_address

@@ -14,16 +14,16 @@ from consensus.encoding import decode, encode
 from consensus.ids import SessionId
 from node.backup.paths import BackupSource
 from node.cli import main
-from node.console import format_time
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.ordinary_text import fold_accents
 from node.search.index_files import SearchEntry, SearchIndexFiles
 from node.search.indexer import SHARE_WHILE_RECORDING, SearchIndexer, _throttle
 from node.search.languages import language_tag, locale_languages
 from node.search.ocr_check import check_ocr
 from node.sessions.recording.journal_lock import recording_lock
 from node.store.chunks.files import ChunkFiles
+from node.text.console import format_time
+from node.text.ordinary_text import fold_accents
 from node.wallet.passphrases import unlock
 from pipeline.child import child
 from pipeline.proofs.manifest import Participant, Role

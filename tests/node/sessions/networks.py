@@ -14,9 +14,9 @@ from consensus.params import LeaderRule
 from node.daemon.wiring import Daemon, build
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
+from node.runtime.log import EventLog
 from node.sessions.index.annotation_api import run_locally
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.journal_lock import recording_lock

@@ -10,7 +10,7 @@ from consensus.calendar import Timeline
 from consensus.ids import Millis, Network, session_id
 from consensus.records import unpack
 from node.chain.outbox import TRIES, Outbox
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer
 from node.sessions.onchain.commitments import COMMITMENTS

@@ -12,8 +12,8 @@ from consensus.merkle import segment_root
 from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.home.replica_location import replica_directory
-from node.log import EventLog
 from node.overlay.replica_protocol.host_messages import Serve, WithdrawChunk
+from node.runtime.log import EventLog
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.disk_upkeep import DiskUpkeep
 from node.sessions.storage.replica_disk import DISK_FAILURE, ReplicaDisk

@@ -8,9 +8,9 @@ import trio
 
 from node.access.visits import DeviceSession
 from node.commands.desktop.share_terminal import ShareTerminal
-from node.console import Console
 from node.home.data_directory import Home
 from node.sharing.links.link_onion import LinkWatch
+from node.text.console import Console
 from node.tor.reachability import AddressState, Reachability
 
 

@@ -13,14 +13,14 @@ from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.log import EventLog
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms
+from node.runtime.log import EventLog
 from node.tor.control import open_control
 from node.tor.interface import TorState
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
-from node.transport_setup import OpenTransport, open_transport
+from node.transport.setup import OpenTransport, open_transport
 from tests.node.tor.conftest import PrivateTor
 from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S

@@ -14,7 +14,7 @@ from node.net.endpoints import parse_endpoint
 from node.testbed.sandbox.process import sandbox
 from node.tor.interface import ManagedTor, OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
-from node.transport_setup import open_exit_socks
+from node.transport.setup import open_exit_socks
 from node.tron.worker_client import tron
 from tests.node.backup.servers import KEYS, rclone
 from tests.node.tor.conftest import PrivateTor

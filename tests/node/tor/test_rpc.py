@@ -12,7 +12,7 @@ import trio
 from node.chain.jsonrpc.server import RpcServer
 from node.daemon.features.chain_features import RPC_PORT, publish_rpc
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.tor.interface import Tor
 from node.tor.onion import onion_of, parse_onion, reader_key
 from node.tor.socks import DialFailedError

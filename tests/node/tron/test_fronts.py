@@ -8,18 +8,18 @@ import pytest
 import trio
 
 from consensus.ids import Address, Digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError, UsageError
 from node.health.check_tron import tron_nodes
 from node.home.data_directory import Home
 from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Mode
-from node.secp256k1 import address_of, sign_digest
 from node.testbed.devnet import create_nodes, run_daemon
 from node.testbed.payout_demo import TIMING
 from node.testbed.sandbox.blocks import MAINNET_HEIGHT
 from node.testbed.sandbox.process import RunningFront, sandbox
-from node.transport_setup import tron_of
+from node.transport.setup import tron_of
 from node.tron import routers
 from node.tron.nodes.client import open_node
 from node.tron.responses import OutcomeState

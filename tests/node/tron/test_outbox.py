@@ -12,9 +12,9 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError
-from node.log import EventLog
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.nodes.quorum import BroadcastRefusedError

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from consensus.ids import Address, Digest
-from node.secp256k1 import sign_digest
+from node.ethereum.secp256k1 import sign_digest
 from node.tron.routers import Disbursement, attestation, chain_id
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "vectors" / "tron.json").read_text())

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UsageError
-from node.secp256k1 import address_of, sign_digest
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import (
     BlockRef,

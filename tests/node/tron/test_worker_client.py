@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from consensus.ids import Address, Digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError, UsageError
-from node.log import EventLog
-from node.secp256k1 import address_of, sign_digest
+from node.runtime.log import EventLog
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.sandbox.process import sandbox
 from node.tron.outbox import TronOutbox

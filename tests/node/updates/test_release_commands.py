@@ -14,8 +14,8 @@ from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import current_platform
 from node.exits import UnavailableError, UsageError
+from node.text.value_parsers import stages
 from node.updates import build
-from node.value_parsers import stages
 from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.updates.publishers import Publishers, wheel
 

@@ -14,7 +14,7 @@ from node.backup.api import BackupApi
 from node.backup.checks.due import Destinations
 from node.control.server import ControlServer
 from node.home.data_directory import Home
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.upkeep import scheduler
 from node.upkeep.hosting import HostLock, is_hosted
 from node.upkeep.problems import upkeep_problems

@@ -15,7 +15,7 @@ from eth_keys.datatypes import PrivateKey
 from google.protobuf.message import DecodeError
 
 from consensus.ids import keccak256
-from node.secp256k1 import address_of, sign_digest
+from node.ethereum.secp256k1 import address_of, sign_digest
 from node.tron.addresses import format_address
 from node.tron.messages import RAW, message
 

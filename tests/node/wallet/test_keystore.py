@@ -6,7 +6,7 @@ import os
 import pytest
 from eth_account import Account
 
-from node.secp256k1 import address_of
+from node.ethereum.secp256k1 import address_of
 from node.wallet.keystore import keystore
 
 pytestmark = pytest.mark.component

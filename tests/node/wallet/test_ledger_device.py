@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
+from node.ethereum.secp256k1 import signer_of_digest
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.payouts.batches.batch import BatchFile, to_attest
 from node.payouts.batches.kyc import attest_payments, check_not_withdrawn
 from node.payouts.batches.kyc_list import read_kyc_list
-from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, CancelUnfreezes, ContractCall, TrxTransfer, draft, signer_of
 from node.wallet import ledger_device as module

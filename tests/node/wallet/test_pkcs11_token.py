@@ -11,9 +11,9 @@ import pytest
 from pkcs11 import Attribute
 
 from node.cli import main
+from node.ethereum.secp256k1 import signer_of_digest
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
 from node.tron.transactions import message_digest
 from node.wallet import pkcs11_token

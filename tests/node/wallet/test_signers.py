@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Address
+from node.ethereum.secp256k1 import address_of
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.wallet.signers import VaultSigner, signer
 from node.wallet.vault import Secrets, seal_vault

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.log import EventLog
+from node.runtime.log import EventLog
 from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.web.process import WebProcess

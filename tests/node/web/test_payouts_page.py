@@ -12,13 +12,13 @@ import trio
 
 from consensus.ids import Address, Millis
 from node.control.server import ControlServer, Request
+from node.ethereum.secp256k1 import address_of
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.payouts.batches.batch_api import BatchApi
 from node.payouts.batches.inbox import BatchInbox
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.tron_account_api import TronAccountApi
-from node.secp256k1 import address_of
 from node.testbed.payout_demo import TRX
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer

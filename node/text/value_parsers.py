@@ -16,7 +16,7 @@ from itertools import dropwhile
 from typing import Any, Final
 
 from node.exits import ErrorId, IdentifiedError
-from node.ordinary_text import is_ordinary_line, normalise_text
+from node.text.ordinary_text import is_ordinary_line, normalise_text
 
 _MARKS: Final = re.compile("[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
 """Invisible characters that are often copied along with text from windows, emails and web pages."""

@@ -23,7 +23,7 @@ from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError
 from node.tor.process import NoTorProcessError, torrc_for
 from node.tor.supervisor import open_tor
-from node.transport_setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
+from node.transport.setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
 
 
 class CommandTor:

@@ -31,7 +31,6 @@ from node.control.client import ask
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.log import EventLog
 from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint, plain_path
 from node.net.loopback import Loopback
 from node.net.multiaddrs import format_multiaddr
@@ -39,6 +38,7 @@ from node.net.swarm import Transport
 from node.network_spec.calls import ONION_ROTATE, OnionRotateArguments
 from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
+from node.runtime.log import EventLog
 from node.tor.blocking import run_tor_in_thread
 from node.tor.interface import (
     SYSTEM_SOCKS,

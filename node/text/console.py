@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TextIO
 
 from node.exits import UnavailableError, UsageError, reason
-from node.ordinary_text import CONTROLS
+from node.text.ordinary_text import CONTROLS
 
 _SUGGESTION: Final = re.compile(r"(?:`|: +|^ +)lucid-node (?![^`]*--(?:home|help))\w")
 

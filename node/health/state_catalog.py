@@ -45,7 +45,7 @@ from node.sharing.guest.machines import MACHINES
 from node.sharing.policies.policy_file import SAVED_POLICY
 from node.sharing.reconnect_grants import GRANT
 from node.store.repair_history import REPAIRS
-from node.transport_setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED
+from node.transport.setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.upkeep.state import UPKEEP_STATE
 from node.wallet.eras import VOTING_KEYS

@@ -15,9 +15,9 @@ from node.alerts.findings import Finding
 from node.alerts.state import HEALTH_STATE, load_health_state
 from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
 from node.backup.paths import FileChecks
-from node.console import shell_word
 from node.exits import CommandError
 from node.files.state_file import DamagedFileError, DamageScan, OnDamage
+from node.health.state_catalog import STATE_FILES
 from node.home.data_directory import Home
 from node.network_spec.membership import NETWORK
 from node.payouts.batches.inbox import SIGNED_BATCH
@@ -30,9 +30,9 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions_in
 from node.sessions.timestamps.files import TimestampFiles
-from node.state_catalog import STATE_FILES
 from node.store.chunks.files import file_size
 from node.store.reading import has_store
+from node.text.console import shell_word
 from node.wallet.web_credentials import launcher_account
 from pipeline.sealing import journal
 

@@ -10,7 +10,7 @@ from pathlib import PurePath
 from typing import Any, Final, TypeVar, cast
 
 from node.exits import CommandError, ErrorId, UsageError
-from node.value_parsers import InvalidValueError
+from node.text.value_parsers import InvalidValueError
 
 _Action = TypeVar("_Action", bound=Callable[..., Any])
 _RENAMED: Final = {

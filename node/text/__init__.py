@@ -1,0 +1,1 @@
+"""The text that people type, paste and read: its parsers, its checks and the output of commands."""

@@ -1,0 +1,1 @@
+"""The way out of this machine, for the daemon and for commands: Tor, or loopback on a devnet."""
