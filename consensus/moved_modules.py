@@ -45,7 +45,13 @@ node -> node.text: amounts console ordinary_text parsing=value_parsers pasted_te
 node -> node.transport: carrier=setup command_tor transport_setup=setup
 node -> node.wallet: keys=passphrases
 node -> node.web: call_catalog
-node.access.desktops -> node.sharing.workspace: processes
+node.access -> node.access.desktops: desktop_process login_desktop prerequisites sandbox virtual_desktops=assignment
+node.access -> node.access.listening: gateway listener publication sign_in
+node.access -> node.access.machine: diagnosis
+node.access -> node.access.managing: actions overview promotion
+node.access -> node.access.visiting: visit_process visits
+node.access.desktops -> node.virtual_desktops: processes
+node.access.desktops -> node.virtual_desktops.sandbox: storage=storage_limit
 node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
 node.appliance -> node.alerts: findings
 node.appliance -> node.appliance: seed=cloud_init
@@ -116,9 +122,10 @@ node.hosting -> node.sharing.clipboards: clipboard=x11_clipboard wayland_clipboa
 node.hosting -> node.sharing.connections: guests
 node.hosting -> node.sharing.files: crossing=file_transfer files=shared_folder names=filenames
 node.hosting -> node.sharing.guest: guest_files rdp_visit=rdp_guest viewer
-node.hosting -> node.sharing.host: desk=desktop fresh=virtual_desktop newest=takeover orders=host_commands rdp=rdp_host
+node.hosting -> node.sharing.host: desk=desktop newest=takeover orders=host_commands rdp=rdp_host
 node.hosting -> node.sharing.input: hands=x11_input wayland_hands=wayland_input
 node.hosting -> node.sharing.policies: policy policy_file
+node.hosting -> node.virtual_desktops: fresh=desktop
 node.hosting -> pipeline.proofs: rights
 node.jobs -> node.jobs: command_line=requests
 node.libp2p -> node.libp2p: reception=swarm
@@ -177,14 +184,20 @@ node.sharing -> node.sharing.connections: admission broadcast chat confirmations
     guest_messages guests pacing
 node.sharing -> node.sharing.files: file_transfer filenames folder_archive folder_uploads shared_folder transfer_storage
 node.sharing -> node.sharing.guest: guest_files link_guest rdp_guest viewer visit_file
-node.sharing -> node.sharing.host: desktop host_commands owner_view portal_consent rdp_host resizing takeover
-    virtual_desktop
+node.sharing -> node.sharing.host: desktop host_commands owner_view portal_consent rdp_host takeover
 node.sharing -> node.sharing.input: active_layout=portal_input devices input_queue key_readers keysyms layouts
     no_input=devices owner_activity portal_input spare_keys wayland_input wayland_keymap x11_input x11_keyboard xkb
 node.sharing -> node.sharing.links: gateway gateway_limits=gateway_connections link link_handshake link_onion
     websocket_stream
 node.sharing -> node.sharing.policies: policy policy_file policy_hours policy_lists
+node.sharing -> node.virtual_desktops: resizing virtual_desktop=desktop
 node.sharing -> pipeline.proofs: permissions=rights
+node.sharing.application -> node.virtual_desktops.application: command layout notice runs supervision
+node.sharing.host -> node.virtual_desktops: resizing virtual_desktop=desktop
+node.sharing.indicator -> node.virtual_desktops: canvas
+node.sharing.sandbox -> node.virtual_desktops.sandbox: abstract_sockets bubblewrap guest_folders system_files
+node.sharing.workspace -> node.virtual_desktops: restarts
+node.sharing.workspace -> node.virtual_desktops.workspace: root_window session_script
 node.store -> node.store: damage=integrity moving=migrate patience=disk_full successor=compaction
 node.store -> node.store.chunks: fanout files replicas tiers
 node.store -> node.store.mongodb: mongo mongorows mongourl
@@ -245,6 +258,17 @@ MOVED: Final = dict(_parse(_MOVES))
 """The current name of each module, by its old name."""
 
 REMOVED_PACKAGES: Final = frozenset(
-    {"node.appliance.updates", "node.hosting", "node.payroll", "node.sandbox", "node.terms", "node.words"}
+    {
+        "node.appliance.updates",
+        "node.backup.reuse",
+        "node.hosting",
+        "node.payroll",
+        "node.sandbox",
+        "node.sharing.application",
+        "node.sharing.sandbox",
+        "node.sharing.workspace",
+        "node.terms",
+        "node.words",
+    }
 )
 """Packages whose modules have all moved. They stay importable as empty packages."""

@@ -38,7 +38,7 @@ ROOT = Path(__file__).resolve().parent.parent
 PYTHON = sys.executable
 """Read once, because a test may put a stand-in there."""
 PACKAGES = ("consensus", "pipeline", "node", "netsim")
-NEVER_FORKED = ("node.sharing.sandbox.abstract_sockets", "node.sharing.workspace.processes")
+NEVER_FORKED = ("node.virtual_desktops.sandbox.abstract_sockets", "node.virtual_desktops.processes")
 """A sandbox must hold nothing of another program, and a desktop's supervisor would wait for the extra child."""
 START_UP_VARIABLES = (b"PYTHON", b"LANG", b"LC_", b"LD_")
 """The prefixes of the variables that take effect before a program's first line."""

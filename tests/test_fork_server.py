@@ -121,7 +121,7 @@ def test_marker_gives_a_real_start():
     "command",
     [
         python_command("pip"),
-        python_command("node.sharing.sandbox.abstract_sockets"),
+        python_command("node.virtual_desktops.sandbox.abstract_sockets"),
         ["env", "-i", *python_command("node")],
         ["unshare", "--net", *python_command("node")],
         [sys.executable, "-m", "node"],

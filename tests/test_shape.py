@@ -99,7 +99,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/clipboards/x11_clipboard.py",
         "node/sharing/input/x11_input.py",
         "node/sharing/indicator/",
-        "node/sharing/application/notice.py",
+        "node/virtual_desktops/application/notice.py",
         "node/sharing/input/events.py",
         "node/sharing/input/key_readers.py",
         "node/sharing/input/injector.py",
@@ -110,8 +110,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/input/x11_keyboard.py",
         "node/sharing/input/xkb.py",
         "node/sharing/host/rdp_host.py",
-        "node/sharing/host/virtual_desktop.py",
-        "node/sharing/workspace/root_window.py",
+        "node/virtual_desktops/desktop.py",
+        "node/virtual_desktops/workspace/root_window.py",
         "node/sharing/input/wayland_input.py",
     ),
     "jeepney": (
@@ -138,7 +138,12 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "segno": ("node/commands/qr.py", "node/web/rendering.py"),
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),
     "pycrdt": ("node/store/index.py",),
-    "trio_websocket": ("node/access/gateway.py", "node/chain/jsonrpc/", "node/net/websockets.py", "node/sharing/"),
+    "trio_websocket": (
+        "node/access/listening/gateway.py",
+        "node/chain/jsonrpc/",
+        "node/net/websockets.py",
+        "node/sharing/",
+    ),
     "shtab": ("node/commands/installation/completion.py",),
     **dict.fromkeys(
         ("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"),

@@ -32,6 +32,7 @@ SOCKETS: Final = Path("/run/lucid-desktops")
 DISPLAY_SOCKET: Final = SOCKETS / ".display"
 """Starts a desktop's process. No account has this name."""
 DESKTOP_PROCESS: Final = "node.access.desktop_process"
+"""The module's released name, with which an installed unit also works after a rollback."""
 _TRANSFERS: Final = Path("/var/lib/lucid-transfers")
 NEEDRESTART: Final = Path("/etc/needrestart/conf.d/lucid-desktops.conf")
 _NO_RESTART: Final = "$nrconf{override_rc}{qr(^lucid-(display|desktop-.+)\\@)} = 0;\n"

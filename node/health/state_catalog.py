@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from node.access.desktops.login_desktop import PORTAL_CONSENT
 from node.access.devices import ACCESS_RECORD
-from node.access.login_desktop import PORTAL_CONSENT
 from node.alerts import ALERT
 from node.alerts.desktop import SHOWN_ALERTS
 from node.alerts.state import HEALTH_STATE

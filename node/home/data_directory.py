@@ -141,7 +141,7 @@ class Home:
     access_tor = _HomePath("access.local/tor")
     """The data directory of the tor that publishes the address for unattended access."""
     access_desktops = _HomePath("access.local/desktops")
-    """Directory of the files of the devices' sandboxed desktops, by device ID (node/access/sandbox)."""
+    """Directory of the files of the devices' sandboxed desktops, by device ID (node/access/desktops/sandbox)."""
     machines = _HomePath("machines")
     """The saved links to other machines with unattended access (node/sharing/guest/machines)."""
     names = _HomePath("names")

@@ -4,7 +4,10 @@
         client = await net.client(0)                          client.control, client.socks: unix sockets
 
 The network starts in about 10 s, and a client in another 2 s. All processes exit with the context or with their parent.
-Reusing a directory restarts the same network faster, with its existing keys, addresses and consensus.
+
+Reusing a directory restarts the same network, with its keys and addresses. All other state is deleted, so a restart
+takes as long as a first start. An authority that kept its consensus would vote at once, before it has reached the
+relays or while only some have weight, and new clients could then build no circuit until the next consensus.
 
 Three measures make startup fast and reliable. TestingV3AuthVotingStartOffset schedules the first vote a few seconds
 after the start, regardless of the wall clock. Relays are sent RELOAD once a consensus exists, because their own retries
@@ -311,20 +314,14 @@ class TorNetwork:
         node.fingerprint = output.split(" ", 1)[1].replace(" ", "").strip()
 
     async def _certify(self) -> None:
+        """Issue the authority's certificate, or renew it with the same keys: it expires after a year."""
         keys = self.authority.folder / "keys"
         keys.mkdir(mode=0o700, exist_ok=True)
         certificate = keys / "authority_certificate"
-        if not certificate.exists():
-            command = ["tor-gencert", "--create-identity-key", "--passphrase-fd", "0", "-m", "12"]
-            files = [
-                "-i",
-                f"{keys}/authority_identity_key",
-                "-s",
-                f"{keys}/authority_signing_key",
-                "-c",
-                str(certificate),
-            ]
-            await _output([*command, *files], typed=b"none\n")
+        action = "--reuse" if certificate.exists() else "--create-identity-key"
+        command = ["tor-gencert", action, "--passphrase-fd", "0", "-m", "12"]
+        files = ["-i", f"{keys}/authority_identity_key", "-s", f"{keys}/authority_signing_key", "-c", str(certificate)]
+        await _output([*command, *files], typed=b"none\n")
         match = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(encoding="utf-8"), re.MULTILINE)
         if match is None:
             raise NoTorNetworkError(f"{certificate} contains no fingerprint: remove {self._folder} and start again")
@@ -378,15 +375,13 @@ async def tor_network(
         raise NoTorNetworkError(f"the path {folder} is too long for tor's sockets: use a shorter one")
     folder = folder.absolute()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if not _is_reusable(folder):
-        _reset_state(folder)
     for attempt in range(_ATTEMPTS):
+        _reset_state(folder)
         async with AsyncExitStack() as children:
             net = TorNetwork(folder, relays or profile.relays, children, lead_s + attempt * _LEAD_MORE_S, profile)
             if await _try_start(net):
                 yield net
                 return
-        _reset_state(folder)
     raise NoTorNetworkError(
         f"a relay of the private Tor network missed the directory authority's first vote {_ATTEMPTS} times because "
         "the machine is too busy: try again later"
@@ -394,7 +389,7 @@ async def tor_network(
 
 
 async def _begin_circuit_when_known(control: TorControl, relays: Sequence[str]) -> None:
-    """Start a circuit. A restarted authority has its consensus at once, but may still lack a relay's descriptor."""
+    """Start a circuit, waiting while tor lacks the descriptor of one of the relays."""
     while True:
         try:
             await control.begin_circuit(relays)
@@ -414,16 +409,10 @@ async def _try_start(net: TorNetwork) -> bool:
     return True
 
 
-def _is_reusable(folder: Path) -> bool:
-    """Return whether the stored Tor consensus is usable. Clients reject one that was made with other intervals."""
-    made = folder / "authority" / "torrc"
-    return not made.exists() or f"{_PERIOD}\n" in made.read_text(encoding="utf-8")
-
-
 def _reset_state(folder: Path) -> None:
-    """Delete each node's state except for its keys."""
+    """Delete each node's state except for its keys. Other directories in `folder` are left alone."""
     for path in folder.glob("*/*"):
-        if path.name == "keys":
+        if path.name == "keys" or not re.fullmatch(r"authority|(relay|client)\d+", path.parent.name):
             continue
         if path.is_dir():
             shutil.rmtree(path)
@@ -440,7 +429,7 @@ async def _connect_when_ready(node: TorNode) -> AsyncIterator[TorControl]:
                 control = await stack.enter_async_context(open_control(node.control))
             except (TorUnreachableError, TorClosedError, TorCommandError):
                 if node.running().process.poll() is not None:
-                    raise NoTorNetworkError(f"{node.name} exited during startup: see {node.folder / 'log'}") from None
+                    raise NoTorNetworkError(f"{node.name} exited during startup: {_last_log_lines(node)}") from None
                 await trio.sleep(_STEP_S / 2)
                 continue
             yield control
@@ -453,7 +442,18 @@ def _stage(what: str, node: TorNode) -> Iterator[None]:
     with trio.move_on_after(_STAGE_S) as scope:
         yield
     if scope.cancelled_caught:
-        raise NoTorNetworkError(f"{what} within {_STAGE_S:g} s: see {node.folder / 'log'}")
+        raise NoTorNetworkError(f"{what} within {_STAGE_S:g} s: {_last_log_lines(node)}")
+
+
+def _last_log_lines(node: TorNode) -> str:
+    """Return the end of a node's log for an error message, because a temporary directory is gone when that is read."""
+    log = node.folder / "log"
+    try:
+        lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
+    except FileNotFoundError:
+        return "tor wrote no log"
+    messages = [line.split("] ", 1)[-1] for line in lines if "New control connection" not in line]
+    return f"{'; '.join(messages[-3:])} (see {log})"
 
 
 async def _output(command: list[str], *, typed: bytes = b"") -> str:

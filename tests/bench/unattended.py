@@ -16,13 +16,13 @@ from typing import Final
 import numpy as np
 import trio
 
-from node.access.actions import AddedDevice, DeviceRequest, add_device, revoke_device
-from node.access.overview import access_overview
-from node.access.sandbox import prepare_transfers
+from node.access.desktops.sandbox import prepare_transfers
+from node.access.managing.actions import AddedDevice, DeviceRequest, add_device, revoke_device
+from node.access.managing.overview import access_overview
 from node.home.data_directory import Home
 from node.sessions.recording.pause_control import screen_recorders
-from node.sharing.workspace.root_window import BACKGROUND
 from node.testbed.cli_runner import command, run_command
+from node.virtual_desktops.workspace.root_window import BACKGROUND
 from pipeline.child import child
 from tests.bench.browser_guest import SCREEN, PageGuest, TorBrowser
 from tests.bench.desk import MAGENTA

@@ -9,10 +9,10 @@ import trio
 from Xlib import X, error
 
 from node.sharing.indicator import OwnerDesktop
-from node.sharing.indicator.canvas import Box
 from node.sharing.indicator.markers import RADIUS
 from node.sharing.indicator.panel import DISABLED
 from node.sharing.indicator.view import SharedArea
+from node.virtual_desktops.canvas import Box
 from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool

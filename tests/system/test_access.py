@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 import trio
 
-from node.access.actions import revoke_device
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import load_record
-from node.access.sandbox import desktop_files
+from node.access.managing.actions import revoke_device
 from node.home.data_directory import Home
 from node.sharing.connections.guest_rights import Level
 from node.sharing.links.link import read_link
@@ -22,7 +22,7 @@ from pipeline.child import child
 from pipeline.clock import wall_ms
 from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import add, alerts, new_home, running
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.link_guest import LIVE, STANDARD, TorWindow
 from tests.system.links import folder, unused_home, watch

@@ -5,9 +5,9 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from node.access import visits
+from node.access.desktops.login_desktop import SESSION_VARIABLES
 from node.access.devices import DesktopChoice, DeviceDesktop
-from node.access.login_desktop import SESSION_VARIABLES
+from node.access.visiting import visits
 from node.exits import CheckFailedError
 from node.sessions.recording.portal_access import token_file
 from node.sharing.protocol import SharingMessageKind as Kind

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from node.access.actions import turn_off
+from node.access.managing.actions import turn_off
 from node.home.data_directory import Home
 from node.sessions.recording.pause_control import screen_recorders
 from node.tor.control import open_control

@@ -13,8 +13,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import load_record
-from node.access.sandbox import desktop_files
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display, x_server
 from tests.node.access.application_guest import ENTER, RESTART, visiting

@@ -9,7 +9,7 @@ import trio
 from PIL import Image
 from Xlib import XK
 
-from node.sharing.workspace.root_window import paint
+from node.virtual_desktops.workspace.root_window import paint
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.monitors import Monitor

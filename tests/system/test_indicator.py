@@ -11,10 +11,11 @@ import trio
 from Xlib import XK, X
 from Xlib.protocol import event
 
-from node.sharing.indicator import DesktopView, GuestView, Question, canvas, view
+from node.sharing.indicator import DesktopView, GuestView, Question, view
 from node.sharing.indicator.hotkey import KEYS
 from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Choices, Pointer, SharedArea
 from node.sharing.input.wayland_input import WaylandInputInjector
+from node.virtual_desktops import canvas
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display

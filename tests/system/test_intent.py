@@ -13,7 +13,7 @@ from node.sharing.input.input_stream import RESUME_S
 from node.testbed.cli_runner import command
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator
 from tests.system.programs import folder, program

@@ -14,7 +14,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import play
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
 from tests.windowed import xdotool

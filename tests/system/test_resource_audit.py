@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from node.testbed.cli_runner import command
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.links import folder, unused_home
 from tests.system.programs import program
 from tests.system.recording_home import trail

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 import trio
 
+from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import AccessDevice
-from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import account_socket, account_transfers
 from node.exits import UnavailableError
 from node.home.data_directory import Home

@@ -19,7 +19,7 @@ from node.control.client import NoDaemonError, ask, peer_pid, short_socket_path
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.sharing.workspace.processes import end_marked
+from node.virtual_desktops.processes import end_marked
 
 ENDING_S: Final = 20.0
 """How long a desktop gets to end its programs before it is killed."""

@@ -10,8 +10,8 @@ from node.access.devices import AccessDevice, load_record, set_mark
 from node.alerts import Alert, queue_alert
 from node.exits import CommandError
 from node.home.data_directory import Home
-from node.sharing.workspace.restarts import RunSession, keep_running
 from node.text.console import shell_word
+from node.virtual_desktops.restarts import RunSession, keep_running
 
 
 async def keep_session(

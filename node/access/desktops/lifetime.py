@@ -20,7 +20,7 @@ from node.exits import CommandError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home, set_variables, unit_runtime_directory
 from node.net.nursery import bare_nursery
-from node.sharing.workspace.processes import DESKTOP_MARK, reap_orphans
+from node.virtual_desktops.processes import DESKTOP_MARK, reap_orphans
 from pipeline.clock import wall_ms
 
 CHECK_S: Final = 2.0

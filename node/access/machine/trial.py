@@ -6,8 +6,8 @@ from typing import Final
 
 import trio
 
+from node.access.desktops.assignment import VirtualDesktops
 from node.access.devices import AccessDevice, DesktopChoice, DeviceDesktop
-from node.access.virtual_desktops import VirtualDesktops
 from node.exits import CommandError, reason
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery

@@ -5,11 +5,11 @@ from math import inf
 from typing import Literal, TypeVar
 
 from consensus.ids import NodeId
-from node.access.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
 from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes
+from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import AccessDevice, DeviceDesktop, Factor, change_refusal, editing, keeps_former_desktop
+from node.access.managing.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
 from node.access.managing.presets import usual_rights
-from node.access.sandbox import prepare_transfers
 from node.control.client import ask
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home

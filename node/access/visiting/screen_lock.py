@@ -1,7 +1,7 @@
 """Finds out whether a logged-in desktop is locked, and locks it again after a visit.
 
 Desktops have no common interface for that, so each way to ask has its own way to lock. A desktop is
-given by its variables (node/access/login_desktop).
+given by its variables (node/access/desktops/login_desktop).
 """
 
 import os
@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from node.access.login_desktop import SESSION_VARIABLES
+from node.access.desktops.login_desktop import SESSION_VARIABLES
 from node.control.guest_processes import is_guest_process
 
 ANSWER_S: Final = 5.0

@@ -36,7 +36,7 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
     """Wait for devices until a signal arrives."""
     import trio
 
-    from node.access.listener import serve_access
+    from node.access.listening.listener import serve_access
     from node.jobs.locked_keys import reporting_locked_keys
     from node.runtime.log import EventLog
     from node.wallet.passphrases import passphrase_of, vault_bytes

@@ -6,8 +6,8 @@ from math import inf
 from typing import Final
 
 from consensus.ids import NodeId
-from node.access.actions import DeviceRequest
 from node.access.devices import DesktopChoice, DeviceDesktop
+from node.access.managing.actions import DeviceRequest
 from node.access.managing.changes import DeviceChange, parse_idle_limit
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.commands.desktop.policy import load_policy

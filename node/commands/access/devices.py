@@ -7,12 +7,13 @@ from typing import Final
 
 import trio
 
-from node.access.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.desktops.control import restart_desktop
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
+from node.access.managing.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants
-from node.access.overview import (
+from node.access.managing.overview import (
     AccessDeviceRow,
     AccessOverview,
     access_overview,
@@ -20,8 +21,7 @@ from node.access.overview import (
     saving_command,
     separation_warning,
 )
-from node.access.promotion import promote_guest
-from node.access.sandbox import desktop_files
+from node.access.managing.promotion import promote_guest
 from node.appliance.service import BOOTED
 from node.commands.access.device_options import add_changeable_options, read_device_change
 from node.commands.confirming import add_yes

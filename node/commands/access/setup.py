@@ -9,12 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.access.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
 from node.access.calls import apply_changes
 from node.access.devices import load_record
-from node.access.diagnosis import check_machine
+from node.access.machine.diagnosis import check_machine
 from node.access.machine.trial import desktop_problems
-from node.access.overview import access_overview, sandbox_home, separation_warning
+from node.access.managing.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
+from node.access.managing.overview import access_overview, sandbox_home, separation_warning
 from node.appliance import access_units, service
 from node.commands.access.device_options import add_device_options, read_device_request
 from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets

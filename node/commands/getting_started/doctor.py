@@ -97,7 +97,7 @@ def _access_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
     if not (os.path.exists(home.access) or os.path.exists(home.access_on)):
         return {}
     from node.access.devices import ACCESS_RECORD
-    from node.access.diagnosis import check_unattended_access
+    from node.access.machine.diagnosis import check_unattended_access
 
     if any(ACCESS_RECORD.find_damage(home.path)):
         return {}  # reported by the check of the state files

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import trio
 
 from consensus.ids import NodeId
-from node.sharing.application.supervision import SoleApplication
+from node.virtual_desktops.application.supervision import SoleApplication
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,7 @@ from node.sharing.input.input_queue import AGE_MAX_S
 from node.sharing.input.rdp_gate import LOST, STOPPED, Presses, RdpGate
 from node.sharing.input.xkb import Xkb
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
-from node.sharing.sandbox.bubblewrap import namespace_remedy
+from node.virtual_desktops.sandbox.bubblewrap import namespace_remedy
 from pipeline.child import child
 from pipeline.proofs.rights import Right
 from pipeline.sources.desktop import virtual_display, x_server

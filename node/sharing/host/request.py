@@ -8,11 +8,11 @@ from node.control.client import answers, start_hint
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
 from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
-from node.sharing.application.command import check_application
-from node.sharing.application.layout import check_layout
 from node.sharing.policies.policy import UNRESTRICTED
 from node.text import value_parsers
 from node.text.request_fields import check_choices, check_field, check_type
+from node.virtual_desktops.application.command import check_application
+from node.virtual_desktops.application.layout import check_layout
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
 

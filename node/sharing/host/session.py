@@ -19,7 +19,6 @@ from node.home.data_directory import Home, display, downloads
 from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recording.recorder import Recorder
-from node.sharing.application.supervision import SoleApplication, supervise
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.circuits.addresses import TemporaryAddresses
 from node.sharing.connections.entrance import Entrance, serve_guest
@@ -37,7 +36,6 @@ from node.sharing.host.owner_view import NO_DISPLAY, OwnerView
 from node.sharing.host.portal_consent import PortalConsent
 from node.sharing.host.rdp_host import RdpServer
 from node.sharing.host.request import FPS, ShareRequest
-from node.sharing.host.resizing import DisplayResizer
 from node.sharing.host.sockets import accept_guests, serve_owner
 from node.sharing.host.takeover import take_over_display, takeover_reason
 from node.sharing.host.temporary_onions import TemporaryOnions
@@ -49,6 +47,8 @@ from node.sharing.protocol import AGAIN, GUESTS, OWNER
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
 from node.transport.command_tor import CommandTor
+from node.virtual_desktops.application.supervision import SoleApplication, supervise
+from node.virtual_desktops.resizing import DisplayResizer
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from pipeline.proofs.link_guests import link_guest_incident, link_guests

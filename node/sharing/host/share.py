@@ -17,21 +17,21 @@ from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
 from node.sessions.recording.recorder import Recorder
 from node.sessions.recording.request import RecordRequest
-from node.sharing.application.command import application_name, application_session
-from node.sharing.application.layout import set_layout
-from node.sharing.application.runs import run_silently
-from node.sharing.application.supervision import SoleApplication
 from node.sharing.host.device_visit import DeviceVisit
 from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
 from node.sharing.host.rdp_host import rdp_server
 from node.sharing.host.request import FRESH_SIZE, ShareRequest
-from node.sharing.host.resizing import resizable_display, running_resizer
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
-from node.sharing.host.virtual_desktop import fresh_desktop, prepare_session
 from node.sharing.input.devices import open_devices
-from node.sharing.sandbox.guest_folders import guest_folders
 from node.text.request_fields import check_type
 from node.transport.command_tor import open_command_tor
+from node.virtual_desktops.application.command import application_name, application_session
+from node.virtual_desktops.application.layout import set_layout
+from node.virtual_desktops.application.runs import run_silently
+from node.virtual_desktops.application.supervision import SoleApplication
+from node.virtual_desktops.desktop import fresh_desktop, prepare_session
+from node.virtual_desktops.resizing import resizable_display, running_resizer
+from node.virtual_desktops.sandbox.guest_folders import guest_folders
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening

@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 
 from Xlib import error
 
-from node.sharing.indicator.canvas import CannotDrawError
 from node.sharing.indicator.hotkey import Hotkey
 from node.sharing.indicator.markers import Markers, can_mark
 from node.sharing.indicator.view import Action, DesktopView, Pointer, Question, SharedArea
 from node.sharing.indicator.window import IndicatorWindow
+from node.virtual_desktops.canvas import CannotDrawError
 from pipeline.sources.x11.display import NoDisplayError, open_display
 
 CHECK_S: Final = 0.25

@@ -2,8 +2,8 @@
 
 from typing import Final, NamedTuple
 
-from node.sharing.indicator.canvas import Box, Canvas, Label, Shape
 from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, GuestView, Question, plain_text
+from node.virtual_desktops.canvas import Box, Canvas, Label, Shape
 
 WIDTH = 420
 ROW = 18

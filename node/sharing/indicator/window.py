@@ -15,9 +15,9 @@ from Xlib import X, Xatom, Xutil, error
 from Xlib.ext import randr
 
 from node.sharing.indicator import view as rules
-from node.sharing.indicator.canvas import Box, Canvas, Shape
 from node.sharing.indicator.panel import WIDTH, PanelLayout, PanelPosition, lay_out
 from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, Question
+from node.virtual_desktops.canvas import Box, Canvas, Shape
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
 WINDOW_CLASS: Final = "lucid-indicator"

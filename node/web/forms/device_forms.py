@@ -6,14 +6,14 @@ from math import inf
 from typing import TypeVar
 
 from consensus.ids import NodeId
-from node.access.actions import DeviceRequest
 from node.access.devices import AccessDevice, DesktopChoice, DeviceDesktop
+from node.access.managing.actions import DeviceRequest
 from node.access.managing.changes import DeviceChange, parse_idle_limit
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.sharing.application.command import application_name
 from node.text import value_parsers
+from node.virtual_desktops.application.command import application_name
 from node.web.forms.refusals import about_field
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import Right

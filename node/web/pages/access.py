@@ -11,13 +11,13 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.access import actions
 from node.access.desktops.control import restart_desktop
 from node.access.devices import AccessDevice, AccessRecord, Factor, load_record
+from node.access.managing import actions
 from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants, revoke_given_grant
-from node.access.overview import access_overview, client_key_text, saving_command, separation_warning
-from node.access.promotion import promote_guest
+from node.access.managing.overview import access_overview, client_key_text, saving_command, separation_warning
+from node.access.managing.promotion import promote_guest
 from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sharing.calls import DESKS

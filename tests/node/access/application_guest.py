@@ -6,7 +6,7 @@ from unittest import mock
 
 import trio
 
-from node.access.virtual_desktops import VirtualDesktops
+from node.access.desktops.assignment import VirtualDesktops
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.injecting import CLICK
 from tests.node.access.machine import running

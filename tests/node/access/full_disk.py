@@ -80,7 +80,7 @@ async def main(disk, torrc):
         async with machine.connected(link) as crashed:
             with pytest.raises(CheckFailedError, match=OWNER_ONLY):
                 await machine.sign_in(other)
-            os.kill(*processes_with(f"node.access.visit_process {home.path}"), signal.SIGKILL)
+            os.kill(*processes_with(f"node.access.visiting.visit_process {home.path}"), signal.SIGKILL)
         await awaited("closed session", lambda: not home.journals.directories())
         await awaited("refilled reserve", lambda: home.access_reserve.stat().st_size)
         with pytest.raises(CheckFailedError, match="the recorder has crashed"):

@@ -9,8 +9,8 @@ import trio
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
-from node.access.actions import DeviceRequest, add_device, turn_on
-from node.access.listener import open_listener
+from node.access.listening.listener import open_listener
+from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.admin_log.files import LogFiles
 from node.alerts import load_alerts
 from node.exits import CheckFailedError

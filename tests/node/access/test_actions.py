@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.records import pack, unpack
-from node.access import actions
+from node.access.desktops.login_desktop import find_login
 from node.access.devices import AccessRecord, load_record
-from node.access.login_desktop import find_login
+from node.access.managing import actions
 from node.admin_log.files import LogFiles
 from node.appliance import access_units, service
 from node.appliance.installed_versions import Versions

@@ -7,22 +7,22 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import DeviceDesktop
-from node.access.sandbox import desktop_files
 from node.exits import CommandError
-from node.sharing.application import supervision
-from node.sharing.application.command import application_name, check_application
-from node.sharing.application.layout import check_layout, set_layout
-from node.sharing.application.notice import BUTTON
 from node.sharing.connections.guest_rights import Level
 from node.sharing.input.x11_input import X11InputInjector
+from node.virtual_desktops.application import supervision
+from node.virtual_desktops.application.command import application_name, check_application
+from node.virtual_desktops.application.layout import check_layout, set_layout
+from node.virtual_desktops.application.notice import BUTTON
 from pipeline.sources.desktop import virtual_display
 from tests.injecting import send
 from tests.keyboards import names_of, receiver
 from tests.node.access.application_guest import ENTER, RESTART, visiting
 from tests.node.access.machine import add, alerts, new_home
 from tests.node.access.visits import processes_with, verified
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited
 
 __all__ = ["walls"]

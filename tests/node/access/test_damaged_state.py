@@ -12,10 +12,10 @@ import trio
 
 from consensus.ids import SessionId
 from consensus.signing import KeyPair
-from node.access.actions import revoke_device, turn_off
 from node.access.devices import REVOKED, AccessEditor
-from node.access.diagnosis import check_unattended_access
-from node.access.listener import AccessListener
+from node.access.listening.listener import AccessListener
+from node.access.machine.diagnosis import check_unattended_access
+from node.access.managing.actions import revoke_device, turn_off
 from node.admin_log.entries import SUCCEEDED, AdminEvent
 from node.admin_log.verification import verify_folder
 from node.admin_log.writer import AdminLog

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from node.access.actions import revoke_device, turn_off
+from node.access.desktops.assignment import VirtualDesktops
 from node.access.desktops.control import connect_desktop, restart_desktop, started_desktops
 from node.access.devices import DeviceDesktop, editing
-from node.access.virtual_desktops import VirtualDesktops
+from node.access.managing.actions import revoke_device, turn_off
 from node.control.client import peer_pid
 from node.files.file_lock import file_lock
 from node.net.nursery import bare_nursery

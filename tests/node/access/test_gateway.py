@@ -10,8 +10,8 @@ import trio.testing
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.access.gateway import UNKNOWN_VISIT, AccessGateway
-from node.access.sign_in import WRONG
+from node.access.listening.gateway import UNKNOWN_VISIT, AccessGateway
+from node.access.listening.sign_in import WRONG
 from node.exits import CheckFailedError
 from node.runtime.log import EventLog
 from node.sharing.links.gateway_connections import STRANGERS_MAX

@@ -5,14 +5,14 @@ import os
 
 import pytest
 
+from node.access.desktops.login_desktop import find_login
 from node.access.devices import DeviceDesktop
-from node.access.login_desktop import find_login
 from node.access.machine import sleep
 from node.access.machine.trial import desktop_problems
 from node.appliance import service
 from node.cli import main
 from tests.node.access.machine import add, new_home
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 
 __all__ = ["walls"]
 
@@ -81,8 +81,8 @@ def test_credential_depends_on_the_firmware_only_by_choice(tmp_path, install):
 
 
 def test_programs_in_a_container_do_not_hide_the_login(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.access.login_desktop.is_alive", bool)
-    monkeypatch.setattr("node.access.login_desktop.is_guest_process", lambda _pid: False)
+    monkeypatch.setattr("node.access.desktops.login_desktop.is_alive", bool)
+    monkeypatch.setattr("node.access.desktops.login_desktop.is_guest_process", lambda _pid: False)
     for pid, (root, cookie) in enumerate([("/", "own"), (tmp_path, "flatpak"), (tmp_path, "flatpak")]):
         (process := tmp_path / str(pid)).mkdir()
         (process / "root").symlink_to(root)

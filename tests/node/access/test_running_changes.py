@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from node.access import visits
+from node.access.desktops.login_desktop import find_login
 from node.access.devices import DesktopChoice, DeviceDesktop
-from node.access.listener import _control
-from node.access.login_desktop import find_login
+from node.access.listening.listener import _control
+from node.access.visiting import visits
 from node.cli import main
 from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog

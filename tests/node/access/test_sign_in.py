@@ -11,11 +11,12 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
-from node.access import actions, devices
-from node.access.actions import confirm_device, rename_device, revoke_device
+from node.access import devices
 from node.access.devices import load_record, note_expiries
+from node.access.listening.sign_in import DELAY_MAX_S, WRONG, SignInGuard, delay_s
+from node.access.managing import actions
+from node.access.managing.actions import confirm_device, rename_device, revoke_device
 from node.access.reports import AccessReports
-from node.access.sign_in import DELAY_MAX_S, WRONG, SignInGuard, delay_s
 from node.exits import CheckFailedError
 from node.runtime.log import EventLog
 from node.sharing.links.sign_in_messages import SignIn, read_request, signed_request
@@ -212,6 +213,6 @@ async def test_random_events_notice_a_restore_that_revives_devices(door, monkeyp
         state = real(home, device, now)
         return devices.DeviceState.ACTIVE if state is devices.DeviceState.SUSPENDED else state
 
-    monkeypatch.setattr("node.access.sign_in.device_state", ignoring_suspension)
+    monkeypatch.setattr("node.access.listening.sign_in.device_state", ignoring_suspension)
     with pytest.raises(AssertionError, match="seed 0, step"):
         await live(door, 0, monkeypatch)

@@ -6,16 +6,16 @@ import random
 import pytest
 import trio
 
-from node.access.desktops import storage
-from node.access.desktops.storage import GRACE_BYTES, SandboxStorage
+from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import DeviceDesktop
-from node.access.sandbox import prepare_transfers
 from node.sharing.connections.guest_rights import Level
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.protocol import SharingMessageKind as Kind
+from node.virtual_desktops.sandbox import storage_limit as storage
+from node.virtual_desktops.sandbox.storage_limit import GRACE_BYTES, SandboxStorage
 from tests.node.access.application_guest import RESTART, ApplicationGuest, visiting
 from tests.node.access.machine import GUEST, add, alerts, new_home, running
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited
 
 __all__ = ["walls"]

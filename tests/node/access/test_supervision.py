@@ -12,11 +12,10 @@ import pytest
 import trio
 from jeepney import HeaderFields, MessageType, message_bus, new_method_return
 
-from node.access import visits
+from node.access.desktops.login_desktop import find_login
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import DesktopChoice, DeviceDesktop
-from node.access.login_desktop import find_login
-from node.access.sandbox import desktop_files
-from node.access.visiting import screen_lock
+from node.access.visiting import screen_lock, visits
 from node.access.visiting.endings import RESCUE_OVER, UNANSWERED
 from node.access.visiting.reserve import RESCUE_S
 from node.access.visiting.screen_lock import ScreenLocks
@@ -31,7 +30,7 @@ from pipeline.child import child
 from pipeline.sources.activity import audit_programs
 from tests.node.access.machine import GUEST, Guest, add, alerts, new_home, running
 from tests.node.access.visits import logged_in, processes_with
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.notifications import private_bus
 from tests.system.recording_home import trail
@@ -118,7 +117,7 @@ async def test_desktop_is_locked_again_after_its_recorder_was_killed(tmp_path, m
             await awaited("lock", started.exists)
             async with machine.connected(await machine.sign_in(added)):
                 pass
-        os.kill(*processes_with(f"node.access.visit_process {home.path}"), signal.SIGKILL)
+        os.kill(*processes_with(f"node.access.visiting.visit_process {home.path}"), signal.SIGKILL)
         await machine.sealed()
     assert started.read_text() == "\n\n"
     assert [name for name, _ in alerts(home)] == ["DeviceVisit", "DeviceRefused"]

@@ -10,11 +10,11 @@ import httpx
 import pytest
 import trio
 
-from node.access import visits
-from node.access.actions import revoke_device, turn_off
+from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, find_login
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import DesktopChoice, DeviceDesktop
-from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
-from node.access.sandbox import desktop_files
+from node.access.managing.actions import revoke_device, turn_off
+from node.access.visiting import visits
 from node.alerts import load_alerts
 from node.cli import main
 from node.exits import CheckFailedError
@@ -31,8 +31,8 @@ from node.web.session_pages.descriptions import Descriptions
 from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import GUEST, Guest, add, alerts, logged, running
 from tests.node.access.visits import home, logged_in, processes_with, verified
-from tests.node.sharing.walls import walls
 from tests.node.upkeep.single_pass import run_pass
+from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.waiting import awaited
 
@@ -45,7 +45,7 @@ async def test_low_space_and_killed_recorder_are_reported_and_upkeep_closes_the_
     home.write_settings({"quota_gb": 1})
     async with running(home) as machine:
         async with machine.connected(await machine.sign_in(add(home))) as guest:
-            (recorder,) = processes_with(f"node.access.visit_process {home.path}")
+            (recorder,) = processes_with(f"node.access.visiting.visit_process {home.path}")
             os.kill(recorder, signal.SIGKILL)
         await machine.sealed()
     said = {each.alert.alert: each.alert.says for each in load_alerts(home)}
@@ -161,7 +161,7 @@ async def test_killed_recorder_leaves_the_device_in_the_manifest_and_the_desktop
     added = add(home)
     async with running(home) as machine:
         async with machine.connected(await machine.sign_in(added)) as guest:
-            (pid,) = processes_with(f"node.access.visit_process {home.path}")
+            (pid,) = processes_with(f"node.access.visiting.visit_process {home.path}")
             os.kill(pid, signal.SIGKILL)
         await machine.sealed()
         assert machine.listener.desktops.devices == [added.device.id]

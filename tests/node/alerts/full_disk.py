@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.access.actions import DeviceRequest, add_device, turn_on
+from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.access.reports import AccessReports
 from node.alerts import Alert, overflow, queue_alert
 from node.alerts.channels import channels_of

@@ -10,8 +10,8 @@ import trio
 
 from consensus.signing import KeyPair
 from node.access.devices import load_record
+from node.access.listening.sign_in import SignInGuard
 from node.access.reports import AccessReports
-from node.access.sign_in import SignInGuard
 from node.exits import DONE, NO
 from node.health.monitor import check_once
 from node.runtime.log import EventLog

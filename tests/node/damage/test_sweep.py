@@ -14,7 +14,8 @@ from tests.node.damage.__main__ import PATHS, main, obey_permissions
 obey_permissions()
 
 import shutil
-from node.access import devices, sign_in
+from node.access import devices
+from node.access.listening import sign_in
 from node.commands.invocation import Invocation
 from node.health import check_exposure
 from node.sharing.guest.machines import MACHINES

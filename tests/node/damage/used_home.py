@@ -19,8 +19,8 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NO_NETWORK
 from consensus.records import pack
 from consensus.signing import KeyPair
-from node.access.actions import DeviceRequest, add_device, turn_on
 from node.access.devices import set_mark
+from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.alerts import Alert, queue_alert
 from node.backup.last_run import save_check
 from node.files.failures import report_failure

@@ -62,7 +62,7 @@ def test_host_with_locked_keys_alerts_once_until_they_are_unlocked(
         assert run(*host.split())[0] != 0
     assert file.read_text().count("UpkeepWaiting") == 1
     assert "run `lucid-node open` to unlock" in run("status")[1]["failed_work"]["locked-keys"]
-    monkeypatch.setattr("node.access.listener.serve_access", AsyncMock())
+    monkeypatch.setattr("node.access.listening.listener.serve_access", AsyncMock())
     assert main(["--home", str(home.path), "access", "serve", "--passphrase-file", "phrase"]) == 0
     assert (failed_work(home), load_alerts(home)[-1].alert.state) == ({}, AlertState.RESOLVED)
 

@@ -7,10 +7,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.sharing.indicator import DesktopView, GuestView, Question
-from node.sharing.indicator.canvas import Box, Canvas
 from node.sharing.indicator.owner_desktop import OwnerDesktop
 from node.sharing.indicator.panel import PanelPosition, lay_out
 from node.sharing.indicator.view import ADMISSION, plain_text
+from node.virtual_desktops.canvas import Box, Canvas
 
 pytestmark = pytest.mark.component
 

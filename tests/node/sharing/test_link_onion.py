@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import trio
 
-from node.access.visits import DeviceSession
+from node.access.visiting.visits import DeviceSession
 from node.commands.desktop.share_terminal import ShareTerminal
 from node.home.data_directory import Home
 from node.sharing.links.link_onion import LinkWatch

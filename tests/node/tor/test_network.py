@@ -8,7 +8,7 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -137,12 +137,26 @@ async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
         with trio.fail_after(PATIENCE_S):
             while tors_of(folder):
                 await trio.sleep(0.02)  # another process's children can only be polled
+        certificate = folder / "authority" / "keys" / "authority_certificate"
+        expiry = time_of("dir-key-expires", certificate.read_text())
         assert await torrc_of(folder) == output["torrc"]
+        assert time_of("dir-key-expires", certificate.read_text()) > expiry
         assert not tors_of(folder)
 
 
+def time_of(keyword: str, document: str) -> datetime:
+    """Return the time that follows `keyword` in one of tor's directory documents."""
+    return datetime.fromisoformat(re.findall(rf"{keyword} (.{{19}})", document)[0]).replace(tzinfo=UTC)
+
+
 async def torrc_of(folder: Path) -> str:
+    restarted = datetime.now(UTC)
     async with tor_network(folder, relays=3) as net:
+        # A consensus from before the restart would be replaced within seconds, by one that may be useless to clients.
+        for node in (net.authority, *net.relays):
+            async with open_control(node.control) as control:
+                consensus = await control.info("dir/status-vote/current/consensus-microdesc")
+            assert time_of("valid-after", consensus) > restarted, node.name
         client = await net.client(0)
         assert client is await net.client(0)
         assert len(tors_of(folder)) == 5
@@ -176,25 +190,27 @@ async def test_missed_vote_restarts_with_only_keys_and_longer_lead_time(monkeypa
                 pass
 
 
-async def test_network_with_unusable_consensus_is_rebuilt_from_its_keys(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """This applies to networks that were created when clients ran in tor's test mode."""
-    seen: list[set[str]] = []
-
+async def test_restart_deletes_only_the_state_of_its_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     async def begin(net: TorNetwork) -> None:
-        seen.append({path.name for path in net.authority.folder.iterdir()})
+        pass
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
+    kept = ["authority/keys/secret_id_key", "relay0/keys/secret_id_key", "clients/list"]
+    deleted = ["authority/cached-consensus", "relay0/diff-cache/1000", "relay11/state", "client0/cached-certs"]
     with tempfile.TemporaryDirectory(prefix="tn") as folder:
-        for interval in (1440, 120):
-            authority = Path(folder, "authority")
-            (authority / "keys").mkdir(parents=True, exist_ok=True)
-            (authority / "cached-consensus").touch()
-            (authority / "torrc").write_text(f"ConsensusParams hsdir_interval={interval}\n")
-            async with tor_network(Path(folder)):
-                pass
-    assert seen == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
+        for name in kept + deleted:
+            Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(folder, name).touch()
+        async with tor_network(Path(folder)):
+            assert [name for name in kept + deleted if Path(folder, name).exists()] == kept
+
+
+async def test_startup_timeout_quotes_the_log(tmp_path: Path, autojump_clock: trio.abc.Clock) -> None:
+    messages = ["one", "two", "three", "New control connection opened.", "four"]
+    (tmp_path / "log").write_text("".join(f"Jan 01 01:06:52.000 [notice] {message}\n" for message in messages))
+    with pytest.raises(NoTorNetworkError, match=r"^no circuit within 120 s: two; three; four \(see /.*/log\)$"):
+        with network._stage("no circuit", network.TorNode(tmp_path, "127.0.0.1")):
+            await trio.sleep_forever()
 
 
 async def test_overlong_path_and_missing_tor_fail_immediately(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -210,5 +226,5 @@ async def test_overlong_path_and_missing_tor_fail_immediately(tmp_path: Path, mo
 async def test_descriptor_key_period_matches_revision_counter_period(private_tor: PrivateTor) -> None:
     async with open_control(private_tor.controls[0]) as control:
         consensus = await control.info("dir/status-vote/current/consensus-microdesc")
-    begins, ends = map(datetime.fromisoformat, re.findall(r"(?:valid-after|fresh-until) (.{19})", consensus))
+    begins, ends = time_of("valid-after", consensus), time_of("fresh-until", consensus)
     assert timedelta(minutes=int(re.findall(r"hsdir_interval=(\d+)", consensus)[0])) == 24 * (ends - begins)

@@ -10,7 +10,7 @@ import trio
 
 from node.access.calls import APPLY
 from node.access.devices import DesktopChoice, DeviceDesktop, Factor, load_record
-from node.access.overview import access_overview, client_key_text
+from node.access.managing.overview import access_overview, client_key_text
 from node.admin_log.files import LogFiles
 from node.admin_log.writer import AdminLog
 from node.control.server import ControlServer
@@ -114,7 +114,7 @@ async def test_a_password_is_shown_although_the_listener_does_not_respond(
     def hang(_home: object) -> None:
         raise UnavailableError("no response")
 
-    monkeypatch.setattr("node.access.overview.apply_changes", hang)
+    monkeypatch.setattr("node.access.managing.overview.apply_changes", hang)
     _, page = await ann.post("/access/add", DEVICE)
     assert (len(shown("password", page)), "No response." in page, "/access/off" in page) == (1, True, True)
 
@@ -219,7 +219,7 @@ async def test_a_guest_is_promoted_from_the_guest_list(ann: Operator, monkeypatc
         return {"published": True, "problem": "", "visits": {}, "desktops": []}
 
     monkeypatch.setattr(RunningShare, "find", find)
-    monkeypatch.setattr("node.access.promotion.find_login", lambda: {"DISPLAY": DESK["display"]})
+    monkeypatch.setattr("node.access.managing.promotion.find_login", lambda: {"DISPLAY": DESK["display"]})
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     form = (await ann.client.get("/remote")).text.partition('action="/access/promote"')[2].partition("</form>")[0]
     sent = dict(re.findall(r'type="hidden" name="(\w+)" value="(.*?)"', form)) | {"lasts": "1d"}

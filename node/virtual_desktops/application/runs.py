@@ -14,7 +14,7 @@ import trio
 
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
-from node.sharing.workspace.restarts import RunSession
+from node.virtual_desktops.restarts import RunSession
 
 OVERFULL: Final = -signal.SIGXFSZ
 """The status of a run that was ended for exceeding its storage limit."""

@@ -16,13 +16,13 @@ from typing import Final
 
 from node.appliance.access_units import SOCKETS
 from node.home.data_directory import Home
-from node.sharing.sandbox.abstract_sockets import (
+from node.virtual_desktops.sandbox.abstract_sockets import (
     SLIRP_RESOLVER,
     SocketBarrier,
     available_barrier,
     is_restricted_by_apparmor,
 )
-from node.sharing.sandbox.system_files import MountOption, is_shown, system_options
+from node.virtual_desktops.sandbox.system_files import MountOption, is_shown, system_options
 from pipeline.child import child
 from pipeline.programs import python_command
 from pipeline.sources.x11.display import entries
@@ -77,7 +77,7 @@ def wrap_command(
         ("--remount-ro", "/dev", "--remount-ro", "/", "--chdir", GUEST_HOME, "--"),
     ]
     words = (word for group in options for word in group)
-    return python_command("node.sharing.sandbox.abstract_sockets", barrier, "bwrap", *words)
+    return python_command("node.virtual_desktops.sandbox.abstract_sockets", barrier, "bwrap", *words)
 
 
 def wrap_with_owners_files(home: Path) -> list[str]:

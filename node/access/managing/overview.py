@@ -4,16 +4,16 @@ from base64 import b32encode
 from typing import TypedDict
 
 from node.access.calls import ListenerState, apply_changes
+from node.access.desktops.sandbox import desktop_files
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, device_state, load_record
-from node.access.sandbox import desktop_files
 from node.access.visiting.valid_settings import settings_warning
 from node.appliance.access_units import ACCESS_UNIT
 from node.appliance.service import served_home
 from node.home.data_directory import Home
-from node.sharing.application.command import application_name
 from node.sharing.links.link import DeviceLink
 from node.text.console import shell_word
 from node.tor.reachability import AddressState
+from node.virtual_desktops.application.command import application_name
 from pipeline.clock import wall_ms
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import downloads
-from node.sharing.sandbox.bubblewrap import TRANSFERS, private_folders
+from node.virtual_desktops.sandbox.bubblewrap import TRANSFERS, private_folders
 
 _AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
 """What programs leave in a home directory without being asked to."""

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import trio
 
-from node.access.desktops.storage import SandboxStorage
 from node.access.devices import load_record
 from node.alerts import Alert, queue_alert
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.sharing.sandbox.bubblewrap import TRANSFERS, private_folders, sandbox_problem, wrap_command
+from node.virtual_desktops.sandbox.bubblewrap import TRANSFERS, private_folders, sandbox_problem, wrap_command
+from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
 from pipeline.sources.x11.display import authority
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sharing.workspace.processes import run_supervised
-from node.sharing.workspace.restarts import run_once
+from node.virtual_desktops.processes import run_supervised
+from node.virtual_desktops.restarts import run_once
 from pipeline.child import child
 from tests.system.waiting import awaited, within
 
@@ -18,7 +18,7 @@ OWNER = """
 import signal, sys
 from pathlib import Path
 import trio
-from node.sharing.host import virtual_desktop
+from node.virtual_desktops import desktop as virtual_desktop
 from pipeline.sources.desktop import virtual_display
 async def main():
     sandboxed = sys.argv[1] == "on"

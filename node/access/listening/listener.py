@@ -10,6 +10,7 @@ import trio
 
 from consensus.ids import Millis
 from node.access.calls import APPLY, KEEP_VISIT, PROBE, KeepVisitArguments, ListenerState
+from node.access.desktops.assignment import VirtualDesktops
 from node.access.desktops.control import RESTART, RESTARTED, DesktopRestartArguments, DesktopRestartResult
 from node.access.devices import (
     REFUSALS,
@@ -21,14 +22,13 @@ from node.access.devices import (
     load_record,
     note_expiries,
 )
-from node.access.gateway import AccessGateway
-from node.access.publication import Publication
+from node.access.listening.gateway import AccessGateway
+from node.access.listening.publication import Publication
+from node.access.listening.sign_in import SignInGuard
 from node.access.reports import AccessReports
-from node.access.sign_in import SignInGuard
-from node.access.virtual_desktops import VirtualDesktops
 from node.access.visiting.endings import STOPPING
 from node.access.visiting.valid_settings import SettingsKeeper
-from node.access.visits import Visits
+from node.access.visiting.visits import Visits
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, CommandError, UnavailableError

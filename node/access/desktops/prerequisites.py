@@ -6,9 +6,9 @@ import shutil
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.appliance.access_units import account_socket
 from node.exits import UnavailableError
-from node.sharing.application.command import check_application
-from node.sharing.application.layout import check_layout
-from node.sharing.host.virtual_desktop import session_command
+from node.virtual_desktops.application.command import check_application
+from node.virtual_desktops.application.layout import check_layout
+from node.virtual_desktops.desktop import session_command
 from pipeline.system_packages import install_command
 
 

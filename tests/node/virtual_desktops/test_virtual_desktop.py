@@ -12,11 +12,11 @@ from node.control.client import ask
 from node.control.server import FROM_GUEST, ControlServer
 from node.exits import UnavailableError
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
-from node.sharing.host import virtual_desktop
-from node.sharing.host.virtual_desktop import fresh_desktop
+from node.virtual_desktops import desktop as virtual_desktop
+from node.virtual_desktops.desktop import fresh_desktop
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
 
@@ -27,7 +27,7 @@ OWNER = """
 import sys
 from pathlib import Path
 import trio
-from node.sharing.host.virtual_desktop import fresh_desktop
+from node.virtual_desktops.desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 from tests.injecting import play

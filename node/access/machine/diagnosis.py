@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Sequence
 
 from node.access.calls import PROBE
+from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, load_record
-from node.access.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
 from node.access.machine.sleep import suspend_warning
 from node.access.machine.trial import desktop_problems
-from node.access.overview import AccessOverview, access_overview
+from node.access.managing.overview import AccessOverview, access_overview
 from node.alerts.findings import Finding
 from node.appliance.access_units import has_outdated_units
 from node.control.client import ask
@@ -16,7 +16,7 @@ from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.recording.disk_space import check_space
 from node.sessions.recording.portal_access import token_file
-from node.sharing.sandbox.bubblewrap import display_warning
+from node.virtual_desktops.sandbox.bubblewrap import display_warning
 
 
 def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator[Finding]:

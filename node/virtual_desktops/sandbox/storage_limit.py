@@ -17,8 +17,8 @@ from typing import Final
 import trio
 
 from node.exits import UnavailableError
-from node.sharing.sandbox.bubblewrap import GUEST_HOME
 from node.text.console import size
+from node.virtual_desktops.sandbox.bubblewrap import GUEST_HOME
 
 DEFAULT_LIMIT_BYTES: Final = 10 * 10**9
 SPARED_BYTES: Final = 10**9

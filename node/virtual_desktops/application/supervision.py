@@ -11,9 +11,9 @@ from typing import Final
 import trio
 
 from node.net.nursery import bare_nursery
-from node.sharing.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
-from node.sharing.application.runs import OVERFULL
 from node.sharing.host.desktop import SharedDesktop
+from node.virtual_desktops.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
+from node.virtual_desktops.application.runs import OVERFULL
 from pipeline.sources.x11.display import NoDisplayError
 
 RETURN_S: Final = 120.0

@@ -9,8 +9,8 @@ import trio
 
 from consensus.backoff import RetryDelays
 from node.net.nursery import bare_nursery
-from node.sharing.workspace.root_window import RIGHT_BUTTON, show_notice
 from node.text.console import one_line
+from node.virtual_desktops.workspace.root_window import RIGHT_BUTTON, show_notice
 from pipeline.sources.x11.display import NoDisplayError
 
 RETRY_S: Final = (10.0, 3600.0)

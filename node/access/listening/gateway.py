@@ -17,7 +17,7 @@ from trio_websocket import ConnectionClosed, HandshakeError
 
 from consensus.ids import NodeId
 from node.access.devices import REVOKED
-from node.access.visits import DeviceSession, Visits
+from node.access.visiting.visits import DeviceSession, Visits
 from node.exits import CheckFailedError
 from node.net.http import HttpConnection, HttpRequest, PrefixedStream
 from node.net.nursery import bare_nursery

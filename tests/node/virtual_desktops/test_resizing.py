@@ -11,10 +11,10 @@ import trio
 from trio.testing import MockClock
 from Xlib.error import BadWindow
 
-from node.sharing.host import resizing
-from node.sharing.host.resizing import INTERVAL_S, DisplayResizer, fit_size
-from node.sharing.host.virtual_desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
+from node.virtual_desktops import resizing
+from node.virtual_desktops.desktop import fresh_desktop
+from node.virtual_desktops.resizing import INTERVAL_S, DisplayResizer, fit_size
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display, screen_size
 from tests.injecting import play

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.access.desktops import storage
-from node.access.desktops.storage import SandboxStorage
 from node.exits import UnavailableError, UsageError
-from node.sharing.sandbox import bubblewrap, system_files
-from node.sharing.sandbox.abstract_sockets import SocketBarrier, available_barrier
-from node.sharing.sandbox.guest_folders import guest_folders
+from node.virtual_desktops.sandbox import bubblewrap, system_files
+from node.virtual_desktops.sandbox import storage_limit as storage
+from node.virtual_desktops.sandbox.abstract_sockets import SocketBarrier, available_barrier
+from node.virtual_desktops.sandbox.guest_folders import guest_folders
+from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import authority
-from tests.node.sharing.walls import walls
+from tests.node.virtual_desktops.walls import walls
 
 __all__ = ["walls"]
 

@@ -22,12 +22,11 @@ with permanent_imports():
     from consensus.records import unpack
     from node.access.children import Fields, ParentChannel, run_child
     from node.access.desktops.accounts import transfer_directory
-    from node.access.desktops.storage import SandboxStorage
+    from node.access.desktops.login_desktop import SESSION_VARIABLES
+    from node.access.desktops.sandbox import desktop_files
     from node.access.devices import AccessDevice, Factor
-    from node.access.login_desktop import SESSION_VARIABLES
     from node.access.machine.sleep import inhibit_sleep
     from node.access.reports import unlocked_alert
-    from node.access.sandbox import desktop_files
     from node.access.visiting.endings import DECLINED, INTERRUPTED, no_space_ending
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
     from node.access.visiting.screen_lock import lock_again
@@ -42,9 +41,6 @@ with permanent_imports():
     from node.sessions.local import LocalSessions
     from node.sessions.recording.disk_space import NoRecordingSpaceError
     from node.sessions.recording.recorder import Recorder
-    from node.sharing.application.command import application_name
-    from node.sharing.application.runs import request_run
-    from node.sharing.application.supervision import SoleApplication
     from node.sharing.host.command_log import log_host_command
     from node.sharing.host.desktop import SharedDesktop
     from node.sharing.host.device_visit import DeviceVisit
@@ -53,6 +49,10 @@ with permanent_imports():
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share
     from node.text.console import format_time
+    from node.virtual_desktops.application.command import application_name
+    from node.virtual_desktops.application.runs import request_run
+    from node.virtual_desktops.application.supervision import SoleApplication
+    from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
     from node.wallet.child_keys import receive_keys
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights

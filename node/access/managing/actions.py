@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis, NodeId
 from node.access.calls import apply_changes
 from node.access.desktops.control import apply_withdrawal
+from node.access.desktops.prerequisites import check_programs
+from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import (
     AccessDevice,
     AccessEditor,
@@ -24,8 +26,6 @@ from node.access.devices import (
     revocation_mark,
     set_mark,
 )
-from node.access.prerequisites import check_programs
-from node.access.sandbox import prepare_transfers
 from node.appliance.access_units import check_desktop_account
 from node.exits import CheckFailedError, ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home

@@ -14,9 +14,9 @@ from Xlib import X
 
 from node.access.desktops.failed_start import keep_session
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
-from node.sharing.host.virtual_desktop import fresh_desktop, session_command
-from node.sharing.workspace import restarts
-from node.sharing.workspace.processes import supervised
+from node.virtual_desktops import restarts
+from node.virtual_desktops.desktop import fresh_desktop, session_command
+from node.virtual_desktops.processes import supervised
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import RedactionRules, Redactor

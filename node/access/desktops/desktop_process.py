@@ -27,24 +27,24 @@ with permanent_imports():
     from node.access.desktops.accounts import login_refusal, run_in_login
     from node.access.desktops.failed_start import keep_session
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
+    from node.access.desktops.login_desktop import SESSION_VARIABLES
+    from node.access.desktops.prerequisites import check_account, check_programs
+    from node.access.desktops.sandbox import limit_storage, sandbox_command
     from node.access.devices import DeviceDesktop
-    from node.access.login_desktop import SESSION_VARIABLES
     from node.access.machine.trial import trial_session
-    from node.access.prerequisites import check_account, check_programs
-    from node.access.sandbox import limit_storage, sandbox_command
     from node.control.client import peer_pid
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
-    from node.sharing.application.command import application_session
-    from node.sharing.application.notice import offer_restart
-    from node.sharing.application.runs import OVERFULL, offer_runs
-    from node.sharing.host import virtual_desktop
     from node.sharing.host.request import FRESH_SIZE
-    from node.sharing.host.resizing import resizable_display
-    from node.sharing.workspace.processes import owning_descendants, run_supervised
-    from node.sharing.workspace.restarts import RunSession, run_once
-    from node.sharing.workspace.root_window import paint
+    from node.virtual_desktops import desktop as virtual_desktop
+    from node.virtual_desktops.application.command import application_session
+    from node.virtual_desktops.application.notice import offer_restart
+    from node.virtual_desktops.application.runs import OVERFULL, offer_runs
+    from node.virtual_desktops.processes import owning_descendants, run_supervised
+    from node.virtual_desktops.resizing import resizable_display
+    from node.virtual_desktops.restarts import RunSession, run_once
+    from node.virtual_desktops.workspace.root_window import paint
     from pipeline.clock import wall_ms
     from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display

@@ -31,7 +31,7 @@ _POLL_S: Final = 0.05
 
 def supervised(command: Sequence[str], *, stdout: int, stderr: int) -> AbstractAsyncContextManager[Child]:
     """Run a session until the context exits. Nothing that it starts outlives the context or this process."""
-    supervisor = python_command("node.sharing.workspace.processes", *command)
+    supervisor = python_command("node.virtual_desktops.processes", *command)
     # Killing the supervisor before `_end_all` has finished would release the programs.
     return child(supervisor, stdout=stdout, stderr=stderr, ending=signal.SIGTERM, grace_s=5 * GRACE_S)
 

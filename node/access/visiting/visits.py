@@ -14,10 +14,10 @@ import trio
 
 from consensus.records import pack
 from node.access.children import Fields, ParentChannel, start_child
+from node.access.desktops.assignment import VirtualDesktops
+from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.devices import AccessDevice, DesktopChoice, change_refusal
-from node.access.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.reports import AccessReports
-from node.access.virtual_desktops import VirtualDesktops
 from node.access.visiting.endings import failure_ending, unrecordable_refusal
 from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
 from node.access.visiting.screen_lock import ScreenLocks
@@ -269,7 +269,7 @@ class Visits:
             # The process loads its code while the desktop starts.
             async with (
                 AsyncExitStack() as stack,
-                start_child("node.access.visit_process", self._home, [fd, keys]) as channel,
+                start_child("node.access.visiting.visit_process", self._home, [fd, keys]) as channel,
             ):
                 listening.close()
                 with trio.move_on_after(START_S) as starting:

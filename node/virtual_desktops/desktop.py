@@ -23,18 +23,18 @@ from Xlib.protocol.event import ClientMessage
 from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
-from node.sharing.sandbox.bubblewrap import (
+from node.virtual_desktops.processes import run_supervised, supervised
+from node.virtual_desktops.restarts import RunSession, keep_running
+from node.virtual_desktops.sandbox.bubblewrap import (
     display_warning,
     private_folders,
     sandbox_problem,
     wrap_command,
     wrap_with_owners_files,
 )
-from node.sharing.sandbox.guest_folders import GuestFolders
-from node.sharing.workspace.processes import run_supervised, supervised
-from node.sharing.workspace.restarts import RunSession, keep_running
-from node.sharing.workspace.root_window import paint
-from node.sharing.workspace.session_script import SESSION_SCRIPT, settings_arguments
+from node.virtual_desktops.sandbox.guest_folders import GuestFolders
+from node.virtual_desktops.workspace.root_window import paint
+from node.virtual_desktops.workspace.session_script import SESSION_SCRIPT, settings_arguments
 from pipeline.child import Child
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.desktop import speaker_socket

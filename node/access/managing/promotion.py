@@ -6,10 +6,10 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
-from node.access.actions import AddedDevice, DeviceRequest, add_device, revoke_device
 from node.access.calls import apply_changes
+from node.access.desktops.login_desktop import find_login
 from node.access.devices import DesktopChoice, DeviceDesktop, load_record
-from node.access.login_desktop import find_login
+from node.access.managing.actions import AddedDevice, DeviceRequest, add_device, revoke_device
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sharing.calls import DesktopRow, ListedGuestRow
