@@ -59,11 +59,19 @@ node.appliance -> node.health: exposure=check_exposure home=check_home machine=c
 node.appliance.updates -> node.appliance: environment=venv releases=release_info versions=installed_versions
 node.appliance.updates -> node.updates: building=build debian fetching=tuf_client publishing=tuf_repository
     switching=rollback telling=status units=systemd_units updating=updater wishes=preferences
-node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_test making=create restoring=restore
-    rows=contents upload=create
-node.backup -> node.backup.destinations: cache destination digests inventory known=cache listing locks repository
-    series=repository snapshots vaults workers
+node.backup -> node.backup: account=last_run daily=upkeep_jobs scheduler=upkeep_jobs
+node.backup -> node.backup.checks: drilling=restore_test restore_test
+node.backup -> node.backup.deletions: erasure forget prune
+node.backup -> node.backup.destinations: cache destination known=cache
+node.backup -> node.backup.restores: restore restore_target=target restoring=restore
+node.backup -> node.backup.runs: create making=create recordings upload=create
+node.backup -> node.backup.storage: contents digests inventory listing locks repository rows=contents series=repository
+    snapshots vaults workers
 node.backup -> node.objectstore: places=backends s3
+node.backup.destinations -> node.backup.runs: rotation
+node.backup.destinations -> node.backup.storage: digests inventory listing locks origin repository reserve snapshots
+    vaults workers
+node.backup.reuse -> node.backup.runs: surveys tables
 node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates following=follower
     news=session_events onsystem=contract_calls session_calls=engine showing=oracle_updates wanted=outbox_rows
 node.chain -> node.chain.execution: accounts bls_precompiles=evm deferred_imports=evm evm genesis index pairings=evm

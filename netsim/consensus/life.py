@@ -18,7 +18,7 @@ from netsim.engine.world import EPOCH, World
 from node.overlay.consensus.agreement import READ_AT_START, READ_LATER
 
 BACKED_UP: Final = (READ_AT_START | READ_LATER) - {"journal"}
-"""The consensus tables in a backup that includes the chain (node.backup.contents)."""
+"""The consensus tables in a backup that includes the chain (node.backup.storage.contents)."""
 
 
 class ClubLife:

@@ -91,20 +91,20 @@ def _request_timestamps(context: JobContext) -> UpkeepOutcome:
 
 
 def _back_up(context: JobContext) -> UpkeepOutcome:
-    from node.backup.scheduler import back_up_job
+    from node.backup.upkeep_jobs import back_up_job
     from node.health.lost_files import BACKUP_CHECKS
 
     return back_up_job(context.home, context.keys(), context.progress, BACKUP_CHECKS)
 
 
 def _erase(context: JobContext) -> UpkeepOutcome:
-    from node.backup.scheduler import erasure_job
+    from node.backup.upkeep_jobs import erasure_job
 
     return erasure_job(context.home, context.keys())
 
 
 def _check_backups(job: UpkeepJob, context: JobContext) -> UpkeepOutcome:
-    from node.backup.scheduler import check_job
+    from node.backup.upkeep_jobs import check_job
     from node.health.lost_files import BACKUP_CHECKS
 
     return check_job(context.home, context.keys(), job, context.now(), context.progress, BACKUP_CHECKS)

@@ -7,17 +7,17 @@ from functools import cache
 import trio
 from blake3 import blake3
 
-from node.backup.contents import file_key, rows_in
+from node.backup.deletions.erasure import has_destinations
 from node.backup.destinations.cache import DAMAGED
 from node.backup.destinations.destination import recognize
-from node.backup.destinations.inventory import fetch_piece
-from node.backup.destinations.repository import ObjectChangedError
-from node.backup.destinations.snapshots import read_catalog
-from node.backup.erasure import has_destinations
 from node.backup.known_destinations import open_known_destinations
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
-from node.backup.restore import ChunkLocator
+from node.backup.restores.restore import ChunkLocator
+from node.backup.storage.contents import file_key, rows_in
+from node.backup.storage.inventory import fetch_piece
+from node.backup.storage.repository import ObjectChangedError
+from node.backup.storage.snapshots import read_catalog
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore

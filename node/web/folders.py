@@ -11,8 +11,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.backup.destinations.vaults import vault_names
 from node.backup.restores.overview import is_denied, ownership_command
+from node.backup.storage.vaults import vault_names
 from node.exits import CommandError
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore

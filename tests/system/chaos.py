@@ -37,8 +37,8 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.restore import OpenedSeries, restore
+from node.backup.restores.restore import OpenedSeries, restore
+from node.backup.storage.repository import SnapshotSeries
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home
 from node.network_spec.parameters import DEFAULT_RULES

@@ -22,11 +22,11 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.backup.checks.results import RESULT_FILE, CheckRecord, CheckScope, load_check
-from node.backup.destinations.digests import DigestTable
-from node.backup.destinations.listing import digest_of
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import DAY_MS
+from node.backup.storage.digests import DigestTable
+from node.backup.storage.listing import digest_of
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.workers import ProgressCallback, as_finished
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 from pipeline.clock import wall_ms

@@ -2,14 +2,14 @@
 
 from typing import Final
 
+from node.backup.checks.restore_test import RestoreTest, RestoreTestResult
 from node.backup.checks.results import CheckScope
-from node.backup.create import back_up_and_record
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.vaults import OpenedSeries
-from node.backup.destinations.workers import ProgressCallback
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
-from node.backup.restore_test import RestoreTest, RestoreTestResult
+from node.backup.runs.create import back_up_and_record
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.vaults import OpenedSeries
+from node.backup.storage.workers import ProgressCallback
 from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets, seal_vault
 

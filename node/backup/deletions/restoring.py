@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from functools import partial
 
 from consensus.ids import Digest, SessionId
-from node.backup.contents import record_key, rows_in, split_record_key
 from node.backup.deletions.eraser import is_after_deletion
 from node.backup.deletions.holds import HeldSession, read_holds, with_holds
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone
-from node.backup.destinations.inventory import SessionInventory, fetch_piece
-from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.backup.destinations.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
-from node.backup.destinations.workers import in_order
+from node.backup.storage.contents import record_key, rows_in, split_record_key
+from node.backup.storage.inventory import SessionInventory, fetch_piece
+from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
+from node.backup.storage.workers import in_order
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import DELETIONS
 from node.wallet.vault import Secrets

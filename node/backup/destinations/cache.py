@@ -6,7 +6,7 @@
     copies/‹dest›/objects-‹name›          a cached list of deletions, sealed
     copies/‹dest›/‹series›-copies-‹time›  a cached snapshot
     copies/‹dest›/‹note›.json             results that the next run builds on
-    copies/‹dest›/chunks                  the cached listing of a large bucket (node/backup/destinations/listing)
+    copies/‹dest›/chunks                  the cached listing of a large bucket (node/backup/storage/listing)
 
 A backup must also work from a disk that is full or read-only, so a failed write never stops it. It is reported
 unless its only effect is that a later run reads more.
@@ -25,9 +25,9 @@ from blake3 import blake3
 
 from consensus.ids import SessionId
 from consensus.records import pack, unpack
-from node.backup.destinations.inventory import fetch_piece
-from node.backup.destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.backup.paths import BackupPaths
+from node.backup.storage.inventory import fetch_piece
+from node.backup.storage.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile

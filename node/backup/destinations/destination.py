@@ -10,9 +10,9 @@ from typing import Final
 from node.backup.destinations.absence import replacement_advice
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
-from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.backup.paths import BackupPaths
 from node.backup.receipts import drop_results, limit_receipt
+from node.backup.storage.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.files.state_file import DamagedFileError

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 
 from node.backup.destinations.cache import mark_old_passphrase
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.vaults import store_vault
 from node.backup.known_destinations import KnownDestination, known_destinations, open_known
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.vaults import store_vault
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.sessions.keys.key_calls import PassphraseChange

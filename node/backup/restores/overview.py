@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import TypedDict
 
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.destinations.inventory import Coverage
-from node.backup.destinations.origin import read_origin
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.snapshots import SnapshotCatalog, choose
+from node.backup.storage.inventory import Coverage
+from node.backup.storage.origin import read_origin
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.snapshots import SnapshotCatalog, choose
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.text.console import format_count, format_time, shell_word

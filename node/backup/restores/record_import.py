@@ -8,7 +8,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.backup import calls
-from node.backup.contents import rows_in, split_record_key
+from node.backup.storage.contents import rows_in, split_record_key
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError

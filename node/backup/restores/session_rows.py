@@ -8,9 +8,9 @@ from pathlib import Path
 
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
-from node.backup.contents import FILE, RECORD, path_from_key, record_key, split_record_key
 from node.backup.deletions.rewriting import SEALED_FILE, SESSION_FILE, session_of
-from node.backup.destinations.inventory import END, WITH_RECORDINGS, SessionInventory
+from node.backup.storage.contents import FILE, RECORD, path_from_key, record_key, split_record_key
+from node.backup.storage.inventory import END, WITH_RECORDINGS, SessionInventory
 from node.sessions import parts
 from node.sessions.backup_destinations import NAMED_DESTINATIONS, Destination, parse_destinations
 from node.sessions.deletions.queries import DELETIONS

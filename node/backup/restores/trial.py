@@ -5,9 +5,9 @@ from pathlib import Path
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.snapshots import snapshot_id
 from node.backup.paths import BackupPaths
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.snapshots import snapshot_id
 from node.exits import UnavailableError, explain_os_errors
 from node.objectstore.backends import ObjectStore
 from node.sessions.backup_receipts import load_receipt, load_receipts, possible_copies

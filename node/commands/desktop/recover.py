@@ -81,7 +81,7 @@ def erase_expired(home: Home, secrets: Secrets, console: Console, cleanup: Clean
     """Remove the sessions that retention has just deleted from the backups. The store must be closed."""
     if cleanup is None or not cleanup.deleted:
         return
-    from node.backup.erasure import erase_from_backups  # slow to load
+    from node.backup.deletions.erasure import erase_from_backups  # slow to load
 
     for destination in erase_from_backups(home, secrets):
         if destination.remaining:

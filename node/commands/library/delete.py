@@ -96,7 +96,7 @@ def _erase_elsewhere(caller: NodeCaller, console: Console, names: set[str]) -> l
 
 
 def _erase_backups(caller: NodeCaller) -> list[ErasureRow]:
-    from node.backup.erasure import erase_from_backups, has_destinations  # too slow to import for `--help`
+    from node.backup.deletions.erasure import erase_from_backups, has_destinations  # too slow to import for `--help`
 
     if not has_destinations(caller.home):
         return []

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from node.backup.erasure import erase_from_backups
+from node.backup.deletions.erasure import erase_from_backups
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, logged

@@ -10,7 +10,8 @@ from functools import cache, partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
-from node.backup.create import BackupResult, back_up_and_record
+from node.backup.deletions.erasure import erasing_afterwards
+from node.backup.deletions.forget import forget, unlock_destination
 from node.backup.destinations.absence import AbsentDisk, withdraw_wiped
 from node.backup.destinations.cache import read_access
 from node.backup.destinations.connection import (
@@ -21,14 +22,7 @@ from node.backup.destinations.connection import (
     refuse_new_directory_inside,
 )
 from node.backup.destinations.manage import add_destination
-from node.backup.destinations.origin import read_origin
 from node.backup.destinations.presence import all_destinations, key_at
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.destinations.rotation import back_up_connected
-from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
-from node.backup.destinations.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
-from node.backup.erasure import erasing_afterwards
-from node.backup.forget import forget, unlock_destination
 from node.backup.known_destinations import (
     connected_destinations,
     remember_destination,
@@ -41,6 +35,12 @@ from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import shares_disk
 from node.backup.restores.overview import check_readable, describe_backups, format_backup
 from node.backup.restores.trial import check_may_add
+from node.backup.runs.create import BackupResult, back_up_and_record
+from node.backup.runs.rotation import back_up_connected
+from node.backup.storage.origin import read_origin
+from node.backup.storage.repository import SnapshotSeries
+from node.backup.storage.snapshots import no_snapshot, read_catalog, snapshot_id
+from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.commands import date_options
 from node.commands.backup_reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
@@ -367,8 +367,8 @@ def list_snapshots(
 @_with_destination
 def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Restore a snapshot. Exit with 1 if expected recordings, sessions or files are missing."""
-    from node.backup.restore import RestoreRequest, restore_home
-    from node.backup.restore_target import check_target, open_with_own_keys
+    from node.backup.restores.restore import RestoreRequest, restore_home
+    from node.backup.restores.target import check_target, open_with_own_keys
     from node.health.lost_files import find_restorable_damage
 
     target = Home(Path(args.folder).absolute())
@@ -472,8 +472,8 @@ def check_backup(
     args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, keys: Callable[[], Secrets]
 ) -> Report:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
+    from node.backup.checks.restore_test import RestoreTest, lacks_vault
     from node.backup.checks.results import CheckScope, check_summary, describe_coverage
-    from node.backup.restore_test import RestoreTest, lacks_vault
     from node.health.lost_files import BACKUP_CHECKS
 
     home.check()

@@ -12,7 +12,6 @@ from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summar
 from node.backup.destinations.cache import read_cached_snapshots
 from node.backup.destinations.manage import DestinationStatus, list_destinations
 from node.backup.destinations.presence import backup_targets
-from node.backup.destinations.repository import HomeCopy
 from node.backup.last_run import (
     SCRUB,
     incomplete_warning,
@@ -21,6 +20,7 @@ from node.backup.last_run import (
     load_shown_status,
 )
 from node.backup.options import effective_config
+from node.backup.storage.repository import HomeCopy
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status

@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import replace
 from enum import StrEnum
 
-from node.backup.restore_target import check_target
+from node.backup.restores.target import check_target
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.sessions.keys.key_export import check_export, export

@@ -7,11 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import create, recordings
-from node.backup.destinations import listing
-from node.backup.destinations.repository import SnapshotSeries
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
+from node.backup.runs import create, recordings
+from node.backup.storage import listing
+from node.backup.storage.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -264,7 +264,7 @@ def test_passphrase_restore_selects_the_newest_stored_keys(
 def test_commands_after_interrupted_restore_explain_how_to_finish(machine: Machine) -> None:
     session = machine.record()
     machine.backup("--chunks")
-    with patch("node.backup.restore._fetch_chunks", side_effect=KeyboardInterrupt):
+    with patch("node.backup.restores.restore._fetch_chunks", side_effect=KeyboardInterrupt):
         _, half = machine.restore("new")
     for words in (["status"], ["init", "--insecure-plaintext-keys"], ["keys", "import", machine.home.vault]):
         code, _, stderr = half.run(*words)

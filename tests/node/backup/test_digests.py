@@ -2,7 +2,7 @@
 
 from random import Random
 
-from node.backup.destinations.digests import DigestTable
+from node.backup.storage.digests import DigestTable
 
 
 def test_a_table_agrees_with_a_dict_and_survives_a_dump() -> None:

@@ -14,10 +14,10 @@ from trio.testing import wait_all_tasks_blocked
 
 from consensus.ids import Digest, SessionId
 from consensus.records import pack
-from node.backup import create
-from node.backup.contents import rows_in
-from node.backup.destinations.repository import SnapshotSeries
-from node.backup.erasure import erase_from_backups
+from node.backup.deletions.erasure import erase_from_backups
+from node.backup.runs import create
+from node.backup.storage.contents import rows_in
+from node.backup.storage.repository import SnapshotSeries
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.backup_receipts import load_receipts

@@ -9,10 +9,9 @@ from unittest.mock import Mock, patch
 import pytest
 import trio
 
-from node.backup import contents, create, recordings
-from node.backup.destinations import listing
 from node.backup.last_run import DAY_MS
-from node.backup.reuse import tables
+from node.backup.runs import create, recordings, tables
+from node.backup.storage import contents, listing
 from node.sessions.open_home import open_store
 from node.store import Delete, Put
 from node.store.lmdb import LmdbStore

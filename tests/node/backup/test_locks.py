@@ -9,13 +9,13 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.create import back_up
-from node.backup.destinations import locks
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
-from node.backup.destinations.locks import DestinationLocks, LockedError, LockLostError
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupPaths, BackupSource
+from node.backup.runs.create import back_up
+from node.backup.storage import locks
+from node.backup.storage.locks import DestinationLocks, LockedError, LockLostError
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine, files_in

@@ -5,11 +5,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.backup import contents
-from node.backup.create import back_up
-from node.backup.destinations import listing
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
+from node.backup.runs.create import back_up
+from node.backup.storage import contents, listing
 from node.objectstore.backends import DirectoryObjectStore
 from tests.bench.largebackup import CHUNKS_EACH, grow
 from tests.node.backup.machines import Machine, files_in, flip_a_bit

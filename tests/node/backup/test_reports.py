@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from node.backup.destinations.inventory import SessionInventory
+from node.backup.storage.inventory import SessionInventory
 from node.health.check_home import records
 from node.sessions.backup_receipts import load_receipts
 from node.store import Delete

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from node.backup.deletions.erasure import erase_from_backups
 from node.backup.destinations.manage import add_destination
 from node.backup.destinations.presence import all_destinations, backup_targets, connected_disks
-from node.backup.destinations.rotation import back_up_connected
-from node.backup.erasure import erase_from_backups
+from node.backup.runs.rotation import back_up_connected
 from node.health.check_home import check_backup
 from node.health.status import protection_status
 from node.home import disks

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.backup.restore_target import prepare_target
+from node.backup.restores.target import prepare_target
 from node.health.check_home import check_backup, records, records_and_redo_log
 from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DUE

@@ -109,6 +109,6 @@ def test_login_is_backed_up_at_the_logout(machine, monkeypatch):
 
 def test_daemon_of_an_earlier_release_can_still_start_its_child(machine):
     with offer_keys(machine.secrets) as keys:
-        command = python_command("node.backup.scheduler", machine.path, keys, "erase")
+        command = python_command("node.backup.upkeep_jobs", machine.path, keys, "erase")
         output = subprocess.check_output(command, pass_fds=(keys,))
     assert json.loads(output) == {"erasures": [], "warnings": [], "is_final": True}

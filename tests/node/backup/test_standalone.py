@@ -67,7 +67,7 @@ def test_restore_after_key_import_keeps_the_newer_keys(
     (new if newer == "import" else old).run("keys", "rotate")
     session = old.record()
     old.backup()
-    with patch("node.backup.restore._fetch_chunks", side_effect=KeyboardInterrupt):
+    with patch("node.backup.restores.restore._fetch_chunks", side_effect=KeyboardInterrupt):
         new.backup("restore", new.path)
     assert new.home.interrupted_restore()
     assert new.backup("restore", new.path).code == 0

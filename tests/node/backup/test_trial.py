@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import Digest, SessionId
 from node.backup.restores.trial import replace_original
-from node.backup.scheduler import back_up_job
+from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
 from node.health.status import protection_status, stored_status
 from node.overlay.replica_protocol.host_messages import WithdrawChunk

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.backup.destinations.passphrase import replace_passphrase
-from node.backup.scheduler import back_up_job
+from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
 from node.health.status import protection_status
 from node.home import disks

@@ -188,7 +188,9 @@ async def test_backup_is_found_and_restored(before: str, home: Home, tmp_path: P
         )
         if before == "interruption":
             with monkeypatch.context() as patch:
-                patch.setattr("node.backup.restore._sync_small_files", Mock(side_effect=OSError(errno.ENOSPC, "")))
+                patch.setattr(
+                    "node.backup.restores.restore._sync_small_files", Mock(side_effect=OSError(errno.ENOSPC, ""))
+                )
                 failed = (await _restore(person, place=str(backup))).text
             assert ("The disk is full" in failed, "was interrupted" in failed) == (True, True)
         elif before != "keys":

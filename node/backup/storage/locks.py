@@ -25,7 +25,7 @@ from typing import Final
 
 from node.backup.destinations.cache import DestinationCache
 from node.backup.destinations.destination import DestinationKey
-from node.backup.destinations.repository import ObjectChangedError
+from node.backup.storage.repository import ObjectChangedError
 from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError

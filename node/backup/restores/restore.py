@@ -19,22 +19,22 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
-from node.backup.contents import FILE, RECORD, path_from_key, split_record_key
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
 from node.backup.destinations.cache import DAMAGED, DestinationCache
 from node.backup.destinations.destination import DestinationKey, register
-from node.backup.destinations.inventory import END, WITH_RECORDINGS
-from node.backup.destinations.listing import list_chunks
-from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.presence import key_at
-from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.backup.destinations.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
-from node.backup.destinations.vaults import OpenedSeries
-from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.paths import BackupPaths
 from node.backup.receipts import complete_sessions, write_receipt
-from node.backup.recordings import FaultReport
-from node.backup.restore_target import check_vault, prepare_target
+from node.backup.restores.target import check_vault, prepare_target
+from node.backup.runs.recordings import FaultReport
+from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key
+from node.backup.storage.inventory import END, WITH_RECORDINGS
+from node.backup.storage.listing import list_chunks
+from node.backup.storage.locks import DestinationLocks
+from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.storage.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
+from node.backup.storage.vaults import OpenedSeries
+from node.backup.storage.workers import ProgressCallback, as_finished
 from node.exits import UnavailableError, explain_os_errors, reason
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore

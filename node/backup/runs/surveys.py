@@ -14,8 +14,8 @@ from typing import Final
 from blake3 import blake3
 
 from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.digests import DigestTable
-from node.backup.destinations.repository import SnapshotSeries
+from node.backup.storage.digests import DigestTable
+from node.backup.storage.repository import SnapshotSeries
 from node.store.chunks import fanout
 
 SAVED_FROM_CHUNKS: Final = 1000

@@ -15,34 +15,34 @@ from typing import BinaryIO, Final
 
 from consensus.ids import Digest, SessionId
 from consensus.records import pack
-from node.backup.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
 from node.backup.deletions.old_versions import note_versioning
+from node.backup.deletions.prune import Pruner, compare_all
 from node.backup.destinations.absence import refuse_empty_mount_point
 from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files, mark_old_passphrase
 from node.backup.destinations.destination import DestinationKey, identify
-from node.backup.destinations.digests import DigestTable
-from node.backup.destinations.inventory import Coverage, SessionInventory, fetch_piece
-from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
-from node.backup.destinations.locks import DestinationLocks, LockedError
-from node.backup.destinations.origin import write_origin
 from node.backup.destinations.presence import key_at
-from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
-from node.backup.destinations.reserve import keep_reserve
-from node.backup.destinations.snapshots import StoredSnapshot
-from node.backup.destinations.vaults import store_vault
-from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import save_check, update_backup_status
 from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.paths import BackupPaths, BackupSource
-from node.backup.prune import Pruner, compare_all
 from node.backup.receipts import write_receipt
-from node.backup.recordings import RecordingBackup
 from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
-from node.backup.reuse.surveys import SurveyCache
-from node.backup.reuse.tables import TableWriter, listing_writer
+from node.backup.runs.recordings import RecordingBackup
+from node.backup.runs.surveys import SurveyCache
+from node.backup.runs.tables import TableWriter, listing_writer
+from node.backup.storage.contents import PieceWriter, file_key, snapshot_tables, write_files
+from node.backup.storage.digests import DigestTable
+from node.backup.storage.inventory import Coverage, SessionInventory, fetch_piece
+from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
+from node.backup.storage.locks import DestinationLocks, LockedError
+from node.backup.storage.origin import write_origin
+from node.backup.storage.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
+from node.backup.storage.reserve import keep_reserve
+from node.backup.storage.snapshots import StoredSnapshot
+from node.backup.storage.vaults import store_vault
+from node.backup.storage.workers import ProgressCallback, as_finished
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError

@@ -3,7 +3,7 @@
     row     key length u16 ‖ value length u32 ‖ key ‖ value
     key     "F" ‖ a file's path in the data directory, or "S" ‖ a row's key in the store (node/store/rows)
 
-node/backup/destinations/inventory defines further keys. Piece boundaries are chosen by a hash of the row key, so adding
+node/backup/storage/inventory defines further keys. Piece boundaries are chosen by a hash of the row key, so adding
 a record changes only the piece that contains it.
 """
 

@@ -11,14 +11,14 @@ from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.destinations.cache import DestinationCache, check_access
 from node.backup.destinations.destination import DestinationKey, identify
-from node.backup.destinations.listing import list_chunks
-from node.backup.destinations.locks import DestinationLocks
 from node.backup.destinations.presence import all_destinations
-from node.backup.destinations.repository import SnapshotSeries
 from node.backup.known_destinations import KnownDestination, known_destinations, open_known
 from node.backup.local_lock import BackupRunningError, erasure_lock
 from node.backup.paths import BackupPaths
 from node.backup.receipts import write_receipt
+from node.backup.storage.listing import list_chunks
+from node.backup.storage.locks import DestinationLocks
+from node.backup.storage.repository import SnapshotSeries
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore

@@ -17,19 +17,25 @@ from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.destinations.cache import DAMAGED
 from node.backup.destinations.destination import DestinationKey, recognize
-from node.backup.destinations.inventory import fetch_piece
-from node.backup.destinations.locks import DestinationLocks
-from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
-from node.backup.destinations.snapshots import SnapshotCatalog, choose, no_snapshot
-from node.backup.destinations.vaults import OpenedSeries, has_vault
-from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import save_check, update_backup_status
 from node.backup.local_lock import backup_lock
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
-from node.backup.recordings import FaultReport
-from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
+from node.backup.restores.restore import (
+    ChunkLocator,
+    RestoredRecords,
+    chunks_in,
+    report_missing_chunks,
+    restore_records,
+)
+from node.backup.runs.recordings import FaultReport
+from node.backup.storage.inventory import fetch_piece
+from node.backup.storage.locks import DestinationLocks
+from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
+from node.backup.storage.snapshots import SnapshotCatalog, choose, no_snapshot
+from node.backup.storage.vaults import OpenedSeries, has_vault
+from node.backup.storage.workers import ProgressCallback, as_finished
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home

@@ -7,10 +7,10 @@ from itertools import pairwise
 from typing import Final
 
 from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.inventory import Coverage
-from node.backup.destinations.origin import read_origin
-from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.backup.destinations.workers import in_order
+from node.backup.storage.inventory import Coverage
+from node.backup.storage.origin import read_origin
+from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.storage.workers import in_order
 from node.exits import UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
 from node.text.console import format_count, format_time

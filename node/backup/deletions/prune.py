@@ -6,13 +6,13 @@ Snapshots are deleted before their pieces, so an interrupted run leaves no snaps
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
-from node.backup.destinations.inventory import Coverage
-from node.backup.destinations.locks import DestinationLocks
-from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
-from node.backup.destinations.snapshots import SnapshotCatalog, snapshot_id
-from node.backup.destinations.vaults import vault_names
-from node.backup.destinations.workers import as_finished
-from node.backup.recordings import RecordingBackup
+from node.backup.runs.recordings import RecordingBackup
+from node.backup.storage.inventory import Coverage
+from node.backup.storage.locks import DestinationLocks
+from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
+from node.backup.storage.snapshots import SnapshotCatalog, snapshot_id
+from node.backup.storage.vaults import vault_names
+from node.backup.storage.workers import as_finished
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.text.console import format_count
 from pipeline.proofs.manifest import Chunk

@@ -8,15 +8,15 @@ from typing import Final
 from node.backup.checks.due import find_destinations
 from node.backup.checks.repair import check_and_repair
 from node.backup.checks.results import CheckScope
+from node.backup.deletions.erasure import erase_from_backups
 from node.backup.destinations.absence import withdraw_wiped
 from node.backup.destinations.presence import backup_targets
-from node.backup.destinations.rotation import back_up_connected
-from node.backup.destinations.workers import ProgressCallback
-from node.backup.erasure import erase_from_backups
 from node.backup.known_destinations import connected_destinations, open_known
 from node.backup.local_lock import BackupRunningError
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource, FileChecks
+from node.backup.runs.rotation import back_up_connected
+from node.backup.storage.workers import ProgressCallback
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.runtime.log import EventLog

@@ -4,15 +4,15 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
 from consensus.ids import Millis
+from node.backup.deletions.prune import Pruner
 from node.backup.destinations.destination import DestinationKey, identify, recognize
-from node.backup.destinations.inventory import Coverage
-from node.backup.destinations.locks import DestinationLocks
-from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
-from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
-from node.backup.prune import Pruner
 from node.backup.receipts import limit_receipt
+from node.backup.storage.inventory import Coverage
+from node.backup.storage.locks import DestinationLocks
+from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
+from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
 from node.sessions.backup_receipts import load_receipt, save_receipt
