@@ -110,6 +110,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/input/x11_keyboard.py",
         "node/sharing/input/xkb.py",
         "node/sharing/host/rdp_host.py",
+        "node/virtual_desktops/canvas.py",
         "node/virtual_desktops/desktop.py",
         "node/virtual_desktops/workspace/root_window.py",
         "node/sharing/input/wayland_input.py",

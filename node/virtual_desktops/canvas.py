@@ -1,4 +1,4 @@
-"""Draws text and rectangles into memory with the system's Pango and Cairo.
+"""Draws text and rectangles for X windows with the system's Pango and Cairo.
 
 Pango shapes every script and falls back across the installed fonts. Debian's ffmpeg package depends on both libraries.
 Use a Canvas from one thread only.
@@ -8,12 +8,16 @@ import ctypes
 from ctypes import POINTER, byref, c_char_p, c_double, c_int, c_void_p
 from typing import Any, Final, NamedTuple
 
+from Xlib import X
+
 from consensus.errors import LucidError
 from pipeline.system_packages import not_installed
 
 LIBRARY: Final = "libpangocairo-1.0.so.0"
 FORMATS: Final = {16: 4, 24: 1, 30: 5, 32: 0}
 """Cairo's pixel format for each X colour depth."""
+_REQUEST_BYTES: Final = 200_000
+"""Maximum pixel data in one request. The core protocol allows 256 KiB."""
 _PANGO_SCALE: Final = 1024
 _WRAP_WORD_CHAR: Final = 2
 _ELLIPSIZE_MIDDLE: Final = 2
@@ -146,3 +150,19 @@ class Canvas:
         finally:
             library.cairo_destroy(cairo)
             library.cairo_surface_destroy(surface)
+
+
+def paint(window: Any, depth: int, canvas: Canvas, box: Box, shapes: tuple[Shape, ...]) -> None:
+    """Render shapes as a window's background, which the server repaints automatically."""
+    _, _, width, height = box
+    pixels = canvas.render(width, height, shapes)
+    pixmap = window.create_pixmap(width, height, depth)
+    context = pixmap.create_gc()
+    stride = len(pixels) // height
+    rows = _REQUEST_BYTES // stride
+    for top in range(0, height, rows):
+        part = pixels[top * stride : (top + rows) * stride]
+        pixmap.put_image(context, 0, top, width, len(part) // stride, X.ZPixmap, depth, 0, part)
+    window.change_attributes(background_pixmap=pixmap)
+    context.free()
+    pixmap.free()

@@ -15,6 +15,7 @@ from node.net.nursery import bare_nursery
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 
+FRESH_SIZE: Final = (1280, 720)
 SIDE_MIN: Final = 320
 SIDE_MAX: Final = 2560
 """The limits of the width and the height. The X server allocates a square of SIDE_MAX, which takes 26 MB."""

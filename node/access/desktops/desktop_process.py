@@ -36,13 +36,12 @@ with permanent_imports():
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
-    from node.sharing.host.request import FRESH_SIZE
     from node.virtual_desktops import desktop as virtual_desktop
     from node.virtual_desktops.application.command import application_session
     from node.virtual_desktops.application.notice import offer_restart
     from node.virtual_desktops.application.runs import OVERFULL, offer_runs
     from node.virtual_desktops.processes import owning_descendants, run_supervised
-    from node.virtual_desktops.resizing import resizable_display
+    from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display
     from node.virtual_desktops.restarts import RunSession, run_once
     from node.virtual_desktops.workspace.root_window import paint
     from pipeline.clock import wall_ms

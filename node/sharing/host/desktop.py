@@ -139,6 +139,18 @@ class SharedDesktop:
 
     # ------------------------------------------------------------------ the owner's commands
 
+    def has_working_guest(self) -> bool:
+        """Return whether a guest is connected who does more than watch."""
+        return any(not guest.watches for guest in self.guests)
+
+    def may_guest_return(self) -> bool:
+        """Return whether the visit of any listed guest has not ended."""
+        return any(not guest.ending for guest in self.guest_list)
+
+    def is_recorded(self) -> bool:
+        """Return whether frames are being recorded."""
+        return self.broadcast.number > 0 and not (self.grants.is_paused or self.grants.missing)
+
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
         """Create an invitation for the first node that presents it. Return its secret and its expiry time."""
         expires = Millis(self.now() + lasts_ms)

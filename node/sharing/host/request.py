@@ -19,7 +19,6 @@ from pipeline.proofs.rights import CONTROL, Right
 FPS: Final = 25
 """The frame rate if neither the request nor record.fps sets one. It is high enough for guests to see smooth video."""
 INVITATION_S: Final = 3600
-FRESH_SIZE: Final = (1280, 720)
 ADMISSIONS: Final = ("ask", "auto")
 WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
 

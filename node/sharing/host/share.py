@@ -20,7 +20,7 @@ from node.sessions.recording.request import RecordRequest
 from node.sharing.host.device_visit import DeviceVisit
 from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
 from node.sharing.host.rdp_host import rdp_server
-from node.sharing.host.request import FRESH_SIZE, ShareRequest
+from node.sharing.host.request import ShareRequest
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
 from node.sharing.input.devices import open_devices
 from node.text.request_fields import check_type
@@ -30,7 +30,7 @@ from node.virtual_desktops.application.layout import set_layout
 from node.virtual_desktops.application.runs import run_silently
 from node.virtual_desktops.application.supervision import SoleApplication
 from node.virtual_desktops.desktop import fresh_desktop, prepare_session
-from node.virtual_desktops.resizing import resizable_display, running_resizer
+from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display, running_resizer
 from node.virtual_desktops.sandbox.guest_folders import guest_folders
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets

@@ -12,8 +12,7 @@ from Xlib.ext import shape
 
 from node.sharing.indicator.panel import BACKGROUND, BORDER, FONT, GAP, ROW
 from node.sharing.indicator.view import Pointer, SharedArea, plain_text
-from node.sharing.indicator.window import paint
-from node.virtual_desktops.canvas import Box, Canvas, Label, Shape
+from node.virtual_desktops.canvas import Box, Canvas, Label, Shape, paint
 from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 

@@ -17,12 +17,10 @@ from Xlib.ext import randr
 from node.sharing.indicator import view as rules
 from node.sharing.indicator.panel import WIDTH, PanelLayout, PanelPosition, lay_out
 from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, Question
-from node.virtual_desktops.canvas import Box, Canvas, Shape
+from node.virtual_desktops.canvas import Box, Canvas, paint
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
 WINDOW_CLASS: Final = "lucid-indicator"
-_REQUEST_BYTES: Final = 200_000
-"""Maximum pixel data in one request. The core protocol allows 256 KiB."""
 
 
 class IndicatorWindow:
@@ -223,22 +221,6 @@ class IndicatorWindow:
         window.map()
         window.clear_area()
         self._panel = panel
-
-
-def paint(window: Any, depth: int, canvas: Canvas, box: Box, shapes: tuple[Shape, ...]) -> None:
-    """Render shapes as a window's background, which the server repaints automatically."""
-    _, _, width, height = box
-    pixels = canvas.render(width, height, shapes)
-    pixmap = window.create_pixmap(width, height, depth)
-    context = pixmap.create_gc()
-    stride = len(pixels) // height
-    rows = _REQUEST_BYTES // stride
-    for top in range(0, height, rows):
-        part = pixels[top * stride : (top + rows) * stride]
-        pixmap.put_image(context, 0, top, width, len(part) // stride, X.ZPixmap, depth, 0, part)
-    window.change_attributes(background_pixmap=pixmap)
-    context.free()
-    pixmap.free()
 
 
 def _box(geometry: Any) -> Box:

@@ -11,8 +11,7 @@ from typing import Any, Final
 import trio
 from Xlib import XK, X
 
-from node.sharing.indicator.window import paint
-from node.virtual_desktops.canvas import Box, Canvas, Label, Shape
+from node.virtual_desktops.canvas import Box, Canvas, Label, Shape, paint
 from node.virtual_desktops.workspace.root_window import BACKGROUND
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.viewport import XErrorTranslator

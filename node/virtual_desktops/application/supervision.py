@@ -6,12 +6,11 @@ Each start of an RDP, VNC or SSH client is a logon attempt, and repeated failure
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 import trio
 
 from node.net.nursery import bare_nursery
-from node.sharing.host.desktop import SharedDesktop
 from node.virtual_desktops.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
 from node.virtual_desktops.application.runs import OVERFULL
 from pipeline.sources.x11.display import NoDisplayError
@@ -37,11 +36,22 @@ class SoleApplication:
         return f"this desktop offered only the application “{self.name}”"
 
 
-async def supervise(application: SoleApplication, desktop: SharedDesktop, on_failure: Callable[[str], None]) -> None:
+class AttendedDesktop(Protocol):
+    """The part of a shared desktop that decides when its application runs."""
+
+    audit: Callable[..., None]
+
+    def has_working_guest(self) -> bool: ...
+    def may_guest_return(self) -> bool: ...
+    def is_recorded(self) -> bool: ...
+    async def wait_changed(self) -> None: ...
+
+
+async def supervise(application: SoleApplication, desktop: AttendedDesktop, on_failure: Callable[[str], None]) -> None:
     """Run the application for a desktop's guests until cancelled."""
-    while not _has_guest(desktop):
+    while not desktop.has_working_guest():
         await desktop.wait_changed()
-    while not _is_recorded(desktop):  # noqa: ASYNC110 - nothing announces the first frame
+    while not desktop.is_recorded():  # noqa: ASYNC110 - nothing announces the first frame
         await trio.sleep(POLL_S)
     with suppress(NoDisplayError):  # the recorder reports the loss of the display
         while True:
@@ -55,7 +65,7 @@ async def supervise(application: SoleApplication, desktop: SharedDesktop, on_fai
             await trio.to_thread.run_sync(forget_windows, application.display)
 
 
-async def _run_once(application: SoleApplication, desktop: SharedDesktop) -> int | None:
+async def _run_once(application: SoleApplication, desktop: AttendedDesktop) -> int | None:
     """Return the exit status, or None if the application was stopped because its guests had gone."""
     status = None
     async with bare_nursery() as nursery:
@@ -66,21 +76,13 @@ async def _run_once(application: SoleApplication, desktop: SharedDesktop) -> int
     return status
 
 
-async def _cancel_when_alone(desktop: SharedDesktop, running: trio.CancelScope) -> None:
-    while _has_guest(desktop):
+async def _cancel_when_alone(desktop: AttendedDesktop, running: trio.CancelScope) -> None:
+    while desktop.has_working_guest():
         await desktop.wait_changed()
         with trio.move_on_after(RETURN_S):
-            while not _has_guest(desktop) and any(not guest.ending for guest in desktop.guest_list):
+            while not desktop.has_working_guest() and desktop.may_guest_return():
                 await desktop.wait_changed()
     running.cancel()
-
-
-def _has_guest(desktop: SharedDesktop) -> bool:
-    return any(not guest.watches for guest in desktop.guests)
-
-
-def _is_recorded(desktop: SharedDesktop) -> bool:
-    return desktop.broadcast.number > 0 and not (desktop.grants.is_paused or desktop.grants.missing)
 
 
 def _describe(status: int | None) -> str:
