@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.complexity import COMPLEXITY_MAX, main, too_complex
+from tools.complexity import COMPLEXITY_MAX, main, too_complex
 
 
 def test_no_function_is_too_complex(capsys):

@@ -10,7 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.__main__ import environment
-from tests.wheels import ROOT, pins
+from tools.wheels import ROOT, pins
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 REQUIREMENTS = {requirement.name: requirement for requirement in map(Requirement, PROJECT["dependencies"])}

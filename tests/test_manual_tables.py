@@ -105,11 +105,14 @@ def test_constants_on_protocol_page_match_code() -> None:
 def importers() -> dict[str, set[str]]:
     """Return the modules that import each library. For a library that only tests use, return the test modules."""
     names = defaultdict[str, set[str]](set)
-    for top in ("consensus", "pipeline", "node", "netsim", "tests"):
+    for top in ("consensus", "pipeline", "node", "netsim", "tests", "tools"):
         for file in (ROOT / top).rglob("*.py"):
             for module in re.findall(r"^ *(?:import|from) (\w+)", file.read_text(), re.M):
                 names[module].add(file.relative_to(ROOT).as_posix())
-    return {module: {one for one in files if not one.startswith("tests/")} or files for module, files in names.items()}
+    return {
+        module: {one for one in files if not one.startswith(("tests/", "tools/"))} or files
+        for module, files in names.items()
+    }
 
 
 def test_library_imports_match_architecture_page() -> None:

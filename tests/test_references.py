@@ -182,7 +182,7 @@ def test_each_kind_of_stale_reference_is_found(source, existing):
     assert "gone" in stale
 
 
-@pytest.mark.parametrize("test", ["tests/test_gone.py", "tests/test_wheels.py::test_gone", "tests/wheels.py", "hand"])
+@pytest.mark.parametrize("test", ["tests/test_gone.py", "tests/test_wheels.py::test_gone", "tests/costs.py", "hand"])
 def test_stale_marker_is_found(test):
     assert [*stale_markers(f"<!-- tested by: tests/test_wheels.py and {test} -->\n```text\n")] == [test]
 

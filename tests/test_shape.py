@@ -225,6 +225,7 @@ TOP_LEVEL: Final = {
     "docs",
     "monitoring",
     "tests",
+    "tools",
     ".ci",
     ".gitignore",
     "CHANGELOG.md",

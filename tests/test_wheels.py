@@ -3,7 +3,7 @@
 import re
 import tomllib
 
-from tests.wheels import ROOT, digest, pins, recorded
+from tools.wheels import ROOT, digest, pins, recorded
 
 RUN, DEV, ORACLE = (
     (ROOT / name).read_text()

@@ -1,7 +1,7 @@
 """`./lucid bench [NAME…] [--rounds N]`: measure Lucid on this machine, side by side with comparable programs.
 
 A benchmark is a module with a function `main(folder, rounds, *, …)`, which gets the options that it has parameters for.
-Unless it is small already, its `SMALLEST` holds the arguments for `--smallest`. tests/tasks.py lists the benchmarks
+Unless it is small already, its `SMALLEST` holds the arguments for `--smallest`. tools/tasks.py lists the benchmarks
 with their dependencies.
 """
 
@@ -19,7 +19,7 @@ from typing import Final
 
 from node.text.value_parsers import screen
 from tests.bench.measure import machine
-from tests.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_benchmarks
+from tools.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_benchmarks
 
 MODULES: Final = {
     "agree": "netagree",

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests import tasks
 from tests.bench.__main__ import load_benchmark
+from tools import tasks
 
 WITH_FAKES = """
 import sys, types

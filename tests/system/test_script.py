@@ -14,7 +14,7 @@ import pytest
 from node.exits import UnavailableError
 from node.runtime.checkout import check_environment
 from tests.selection import TIERS
-from tests.tasks import TASKS
+from tools.tasks import TASKS
 
 ROOT = Path(__file__).parent.parent.parent
 ORACLE = "tests/oracle/requirements.lock"
@@ -24,7 +24,7 @@ LOCKED = (
     "pyproject.toml",
     "requirements.lock",
     "requirements-dev.lock",
-    "tests/tasks.py",
+    "tools/tasks.py",
     ORACLE,
 )
 pytestmark = pytest.mark.component
@@ -99,6 +99,7 @@ def machine(tmp_path: Path) -> Machine:
     project = tmp_path / "a folder, so named" / "the project"
     project.mkdir(parents=True)
     (project / "tests" / "oracle").mkdir(parents=True)
+    (project / "tools").mkdir()
     (project / "pipeline").mkdir()
     for name in LOCKED:
         shutil.copy(ROOT / name, project / name)
@@ -250,7 +251,7 @@ def test_mistyped_tier_is_refused_before_anything_is_installed(machine: Machine)
     refused = machine.lucid("test", "untit", "-k", "x")
     assert (refused.returncode, machine.called()) == (2, [])
     assert "untit is neither a tier nor a path" in refused.stderr
-    for accepted in (*TIERS, "tests/tasks.py::test_any"):
+    for accepted in (*TIERS, "tools/tasks.py::test_any"):
         assert "must be installed as root" in machine.lucid("test", accepted, ID="1000", MISSING="git").stderr, accepted
 
 
@@ -485,7 +486,7 @@ def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp
 @pytest.mark.parametrize(
     ("typed", "started"),
     [
-        ("docs --check", "tests.reference --check"),
+        ("docs --check", "tools.reference --check"),
         ("devnet --drill", "node devnet --drill"),
         ("drill --json", "node.testbed.drill --json"),
         ("release show x", "node release show x"),
@@ -502,7 +503,7 @@ def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp
         ("arm64", "tests.system.arm64"),
         ("audit mutants forks", "tests.mutants forks"),
         ("audit apis checkout", "tests.rpc.cases checkout"),
-        ("audit", "tests.wheels"),
+        ("audit", "tools.wheels"),
         ("fuzz 7 -x", "pytest -q -m hypothesis and not system -n auto --dist worksteal -x"),
     ],
 )

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from node.web.pages.i18n import CATALOGUES, LANGUAGES, Localizer, commands
 from node.web.rendering import HERE
-from tests import catalogues
+from tools import catalogues
 
 
 @pytest.fixture(autouse=True)
@@ -32,7 +32,7 @@ def placeholders(text: str) -> set[str | None]:
 def test_a_catalogue_translates_exactly_the_texts_of_the_templates(language: str) -> None:
     catalogue = catalogues.updated(language)
     stored = (CATALOGUES / f"{language}.po").read_bytes()
-    assert catalogues.encode(catalogue) == stored, "run `python -m tests.catalogues`"
+    assert catalogues.encode(catalogue) == stored, "run `python -m tools.catalogues`"
     messages = [message for message in catalogue if message.id]
     assert len(messages) > 400
     for message in messages:

@@ -6,7 +6,7 @@ test_reference.py checks their codes and severities against the source of the ch
 
 from typing import Final
 
-from tests.reference._markdown import page, table
+from tools.reference._markdown import page, table
 
 FAIL: Final = "FAIL"
 WARN: Final = "warn"
@@ -686,4 +686,4 @@ def pages() -> dict[str, str]:
     for subject, rows in CODES.items():
         cells = [(f"`{code}`", *rest) for code, *rest in rows]
         blocks += [f"## {subject}", table(("code", "severity", "meaning", "fix"), cells)]
-    return {"docs/reference/doctor.md": page("Findings of `doctor`", "tests/reference/doctor.py", blocks)}
+    return {"docs/reference/doctor.md": page("Findings of `doctor`", "tools/reference/doctor.py", blocks)}

@@ -1,4 +1,4 @@
-"""`python -m tests.complexity`: list the functions of the source whose cyclomatic complexity is too high.
+"""`python -m tools.complexity`: list the functions of the source whose cyclomatic complexity is too high.
 
 radon counts boolean operators, comprehensions and assertions, which ruff's C901 leaves out.
 """

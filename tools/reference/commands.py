@@ -7,7 +7,7 @@ from node.cli import parser
 from node.commands.options import GLOBAL_OPTIONS, CommandParser, HelpSection
 from node.exits import MEANINGS
 from node.runtime.entrypoint import STOP_GRACE_S
-from tests.reference._markdown import page, paragraph, table
+from tools.reference._markdown import page, paragraph, table
 
 INTRODUCTION: Final = """
 This page describes every command of `lucid-node`. The same text is available from `lucid-node COMMAND --help` and,

@@ -4,7 +4,7 @@ import json
 from typing import Final
 
 from node.home.settings import SECTIONS, SETTINGS
-from tests.reference._markdown import page, paragraph
+from tools.reference._markdown import page, paragraph
 
 INTRODUCTION: Final = """
 A node reads its settings from `config.toml` in its data directory, which is `~/.lucid` by default. `lucid-node init`

@@ -1,4 +1,4 @@
-"""`python -m tests.wheels`: query the package index for pinned dependencies that have no aarch64 wheel.
+"""`python -m tools.wheels`: query the package index for pinned dependencies that have no aarch64 wheel.
 
 An ARM appliance has no compiler, so such a dependency would have to be built elsewhere. The last result is recorded in
 pyproject.toml under `tool.lucid.wheels`, with a digest of the pins that were checked. A unit test fails when the digest

@@ -9,8 +9,8 @@ import pytest
 
 from node.tor.interface import TorState
 from node.tron.nodes.requirements import REQUIREMENTS
-from tests.reference import doctor
-from tests.reference.__main__ import ROOT, main
+from tools.reference import doctor
+from tools.reference.__main__ import ROOT, main
 
 NOT_DOCTOR: Final = ("node/health/monitor.py", "node/web/")
 """These create findings for alerts, which `doctor` does not report."""

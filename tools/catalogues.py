@@ -1,4 +1,4 @@
-"""Updates the web UI's gettext catalogues from its texts: `python -m tests.catalogues [NEW_LANGUAGE]`."""
+"""Updates the web UI's gettext catalogues from its texts: `python -m tools.catalogues [NEW_LANGUAGE]`."""
 
 import sys
 from io import BytesIO

@@ -1,4 +1,4 @@
-"""Write the generated pages of the manual: `python -m tests.reference [--check]`.
+"""Write the generated pages of the manual: `python -m tools.reference [--check]`.
 
 Each generator is a module of this package with a function `pages()` that returns the text of its pages by their
 paths from the project root.
@@ -19,14 +19,14 @@ def generate() -> dict[str, str]:
     """Return the pages of all generators."""
     pages: dict[str, str] = {}
     for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
-        if not module.name.startswith(("_", "test_")):
-            pages |= import_module(f"tests.reference.{module.name}").pages()
+        if not module.name.startswith("_"):
+            pages |= import_module(f"tools.reference.{module.name}").pages()
     return pages
 
 
 def main(argv: Sequence[str] | None = None, root: Path = ROOT) -> int:
     """Update the pages that are out of date, or with --check list them and return 1."""
-    parser = argparse.ArgumentParser(prog="python -m tests.reference", description="Write the generated manual pages.")
+    parser = argparse.ArgumentParser(prog="python -m tools.reference", description="Write the generated manual pages.")
     parser.add_argument("--check", action="store_true", help="write nothing; exit with 1 if a page is out of date")
     is_check = parser.parse_args(argv).check
     code = 0

@@ -27,7 +27,7 @@ LINT_CHECKS: Final = (
     "ruff format -q --check",
     "mypy",
     "lint-imports",
-    "python -m tests.complexity",
+    "python -m tools.complexity",
     "python -m tests.viewer.lint",
     "pytest -q -rs tests/test_shape.py",
 )
@@ -171,7 +171,7 @@ def audit(arguments: list[str]) -> None:
     report("pip check")
     if subprocess.run([PYTHON, "-m", "pip", "check"], check=False).returncode:
         fail(FAILED, "the installed packages have conflicting requirements: see above")
-    run_module("tests.wheels")
+    run_module("tools.wheels")
 
 
 def lock(arguments: list[str]) -> None:
@@ -206,13 +206,13 @@ TASKS: Final[dict[str, Task]] = {
     "netsim": module_task("netsim", "python"),
     "image": image,
     "lint": lint,
-    "docs": module_task("tests.reference", "dev", in_root=True),
+    "docs": module_task("tools.reference", "dev", in_root=True),
     "contracts": module_task("tests.contracts", "dev", "js=contracts"),
     "page": module_task("tests.page", "dev", "js=pipeline/proofs/page", "js=tests/viewer"),
     "lock": lock,
     "package": module_task("node release build", "python"),
     "release": module_task("node release", "python"),
-    "pictures": module_task("tests.pictures", "default", in_root=True),
+    "pictures": module_task("tools.pictures", "default", in_root=True),
     "bench": bench,
     "audit": audit,
     "fuzz": fuzz,

@@ -1,0 +1,1 @@
+"""The generators of the reference pages. `./lucid docs` runs them."""
