@@ -195,9 +195,9 @@ class Home:
     tor = _HomePath("tor")
     """The data directory of the managed tor process."""
     command_tor = _HomePath("tor-commands")
-    """The data directory of the tor that a command starts when the daemon is not running (node/transport/command_tor)."""
+    """The data directory of the tor that a command starts when the daemon is not running."""
     portal = _HomePath("portal")
-    """Directory of the tokens with which the desktop remembers the owner's consent (node/sessions/recording/portal_access)."""
+    """Directory of the tokens with which the desktop remembers the owner's consent."""
     torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")

@@ -34,7 +34,8 @@ def test_collector_resumes_after_a_failed_import():
     [
         (
             "node.commands.operation.run",
-            "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restores.restore consensus.machine.signatory",
+            "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restores.restore "
+            "consensus.machine.signatory",
         ),
         ("node.web.__main__", "Crypto pycrdt rlp"),
         ("node.daemon.wiring", "pycrdt eth_utils pydantic"),
