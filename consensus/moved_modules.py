@@ -82,6 +82,7 @@ node.chain -> node.chain.voting: governance governance_api governance_calls gove
     token_holders
 node.chain.execution -> node.chain.execution: spelling=rlp_limits verbs=worker_protocol
 node.chain.jsonrpc -> node.chain.jsonrpc: sockets=websocket
+node.commands -> node.commands.backups: backup backup_reminders=reminders
 node.commands -> node.commands.desktop: again=grants connect grants name policy record recording=record recover share
     timestamps
 node.commands -> node.commands.getting_started: checking=doctor doctor init launcher setup=init status
@@ -96,12 +97,12 @@ node.commands -> node.commands.money: account earnings explain governance payout
     wallet_multisig
 node.commands -> node.commands.operation: alerts checkpoint checkpoints=checkpoint invite leave log metrics network
     networks=network onion report run running=run service update upgrade voters web
-node.commands -> node.commands.storage: asking=restore backup keyring=keys keys pair pairing=pair restore store
-    tier=store
+node.commands -> node.commands.storage: asking=restore keyring=keys keys pair pairing=pair restore store tier=store
 node.commands -> node.health: finality_advice
 node.commands -> node.sessions: inspection=read_home
 node.commands -> node.sessions.onchain: anchored=verdict
 node.commands -> node.sharing.host: share_link=links
+node.commands.storage -> node.commands.backups: after_restore=restore backup backup_destinations=destinations
 node.control -> node.accounts: coins=transfer_api collecting=sweep_api earnings=rewards_api months=monthly_earnings
 node.control -> node.backup: backups=api
 node.control -> node.chain.voting: governing=governance_api
@@ -229,13 +230,14 @@ node.web.pages -> node.web.payout_pages: earnings governance payout_requests pay
 node.web.pages -> node.web.session_pages: deleting exporting search session sessions
 node.web.playback -> node.web.playback: tile_feed=recordings
 node.web.settings -> node.web: forms
+node.words -> node.commands.backups: backups=backup
 node.words -> node.commands.desktop: recording=record
 node.words -> node.commands.getting_started: home=init
 node.words -> node.commands.installation: machines=image releasing=release
 node.words -> node.commands.library: deleting=delete proofs=verify sessions
 node.words -> node.commands.money: money=payout
 node.words -> node.commands.operation: networks=network running=run
-node.words -> node.commands.storage: backups=backup keys stores=store
+node.words -> node.commands.storage: keys stores=store
 pipeline -> pipeline: breaks=pauses
 pipeline -> pipeline.proofs: archive bundle manifest
 pipeline -> pipeline.sealing: chunk journal recovery replica restore seal sealed=sealed_file writer

@@ -62,7 +62,7 @@ COMMANDS: Final = {
     "keys, backups and storage": (
         ("keys", "show, export, import, check or rotate keys", "storage.keys"),
         ("pair", "share your keys with another device of yours", "storage.pair"),
-        ("backup", "create and manage encrypted backups", "storage.backup"),
+        ("backup", "create and manage encrypted backups", "backups.backup"),
         ("restore", "fetch your sessions from the network's storage nodes", "storage.restore"),
         ("store", "manage where the records and replicas are stored", "storage.store"),
     ),

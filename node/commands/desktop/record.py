@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from node.commands.backup_reminders import mention_overdue_backup
+from node.commands.backups.reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.record_terminal import RecordTerminal
 from node.commands.options import CommandParser, SingleValue, logged

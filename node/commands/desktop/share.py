@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from node.commands.backup_reminders import mention_overdue_backup
+from node.commands.backups.reminders import mention_overdue_backup
 from node.commands.desktop.job_options import add_job_options
 from node.commands.desktop.policy import policy_from_options
 from node.commands.desktop.record import add_portal_options

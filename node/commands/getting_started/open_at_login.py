@@ -7,7 +7,7 @@ from typing import Final
 import trio
 
 from node.alerts.desktop import DesktopAlerts
-from node.commands.backup_reminders import describe_login_start
+from node.commands.backups.reminders import describe_login_start
 from node.control.client import answers
 from node.exits import DONE, NO, CommandError
 from node.health.calls import STATUS

@@ -1,1 +1,1 @@
-"""The commands for keys, backups and storage."""
+"""The commands for keys and storage."""

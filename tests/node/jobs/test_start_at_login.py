@@ -9,7 +9,7 @@ import pytest
 
 from node.alerts import AlertState, load_alerts
 from node.cli import main
-from node.commands.backup_reminders import offer_login_start
+from node.commands.backups.reminders import offer_login_start
 from node.health.status import failed_work
 from node.home.data_directory import Home
 from node.jobs import at_login

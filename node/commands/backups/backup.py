@@ -42,10 +42,10 @@ from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.commands import date_options
-from node.commands.backup_reminders import offer_login_start
+from node.commands.backups import restore as after_restore
+from node.commands.backups.destinations import define_destinations, define_rename, define_retire
+from node.commands.backups.reminders import offer_login_start
 from node.commands.options import CommandHandler, CommandParser, logged, not_logged
-from node.commands.storage import after_restore
-from node.commands.storage.backup_destinations import define_destinations, define_rename, define_retire
 from node.exits import DONE, NO, UNAVAILABLE, CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
