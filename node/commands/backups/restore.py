@@ -1,22 +1,114 @@
-"""Whether a restored data directory replaces its original: the question of `backup restore`, and the later answer."""
+"""The `backup` commands that restore a snapshot, add a backup's sessions, and let a restore replace its original."""
 
 import argparse
+import os
 import sys
+from dataclasses import asdict, replace
+from functools import partial
+from pathlib import Path
 
-from node.backup.deletions.erasure import erase_from_backups
+from node.backup.deletions.erasure import erase_from_backups, erasing_afterwards
+from node.backup.destinations.cache import read_access
+from node.backup.known_destinations import (
+    remember_destination,
+)
+from node.backup.restores.overview import check_readable
 from node.backup.restores.trial import replace_original, withheld_deletions
+from node.backup.storage.snapshots import snapshot_id
+from node.backup.storage.vaults import SeveralBackupsError
+from node.commands import date_options
+from node.commands.backups.output import count_sessions, print_backups, progress_reporter
+from node.commands.backups.selection import (
+    add_destination_options,
+    add_node_option,
+    add_source_options,
+    open_backup,
+    selected_settings,
+    with_destination,
+)
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, logged
 from node.control.client import answers
 from node.exits import DONE, NO
 from node.home.data_directory import Home
+from node.objectstore.backends import ObjectStore
 from node.sessions.local import LocalSessions
 from node.sessions.trial_restore import is_trial
-from node.text.console import Console, format_count, shell_word
-from node.wallet.passphrases import unlock
+from node.text.console import Console, format_count, format_time, shell_word
+from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
+
+# The restore code is imported on demand: loading it would take most of the time of a small backup.
 
 
-def ask_replaces_original(args: argparse.Namespace, console: Console) -> bool | None:
+@with_destination
+def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+    """Restore a snapshot. Exit with 1 if expected recordings, sessions or files are missing."""
+    from node.backup.restores.restore import RestoreRequest, restore_home
+    from node.backup.restores.target import check_target, open_with_own_keys
+    from node.health.lost_files import find_restorable_damage
+
+    target = Home(Path(args.folder).absolute())
+    request = RestoreRequest(
+        args.snapshot,
+        args.at,
+        chunks=not args.no_chunks,
+        all_here=args.all_here,
+        append_only=selected_settings(args, home).backup_append_only,
+    )
+    config = selected_settings(args, home)
+    check_readable(store)
+    if os.path.exists(target.vault):
+        check_target(target)
+        option = args.vault_passphrase_file or args.passphrase_file
+        phrase = passphrase_of(
+            vault_bytes(target), option, str(target.vault), target.tpm, flag="--vault-passphrase-file"
+        )
+        opened = open_with_own_keys(target, phrase, store, partial(open_backup, args, store, None), console.warn)
+    else:
+        try:
+            opened = open_backup(args, store)
+        except SeveralBackupsError as several:
+            print_backups(store, several.keys, console)
+            raise
+        check_target(target)
+    request = replace(request, replaces_original=_ask_replaces_original(args, console))
+    choice, came = restore_home(target, opened, store, request, console.warn, progress_reporter(console, "fetched"))
+    console.logged_outcome = "failed"
+    if "append_only" not in args and read_access(target.backups, store.title).get("backup_append_only"):
+        config = replace(config, backup_append_only=True)
+    remember_destination(target.backups, store.title, config)
+    name, at = choice.snapshot.name, choice.snapshot.copy.at
+    console.say(
+        f"Restored the snapshot of {format_time(at)} to {target.path}: {count_sessions(came.sessions, came.deleted)}, "
+        f"{format_count(came.chunks, 'chunk')}."
+    )
+    if came.absent:
+        advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
+        if not target.network.exists():
+            advice = "this node is in no network, so only another backup can have them"
+        console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
+    if target.network.exists():
+        console.say("If this node is a voter, it waits before it votes again: start it, and see `lucid-node status`.")
+    _mention_trial(target, console)
+    remedy = "choose an earlier snapshot from `lucid-node backup list` with --snapshot, and copy the file from there"
+    damaged = (f"{file} was damaged when it was backed up: {remedy}" for file in find_restorable_damage(target.path))
+    came = replace(came, faults=(*came.faults, *damaged))
+    for fault in came.faults:
+        console.warn(f"incomplete: {fault}")
+    came = replace(came, faults=(*choice.faults, *came.faults))
+    console.result(
+        {
+            "home": str(target.path),
+            "at": at,
+            "snapshot": snapshot_id(name),
+            "trial": is_trial(target.backups),
+            **asdict(came),
+        }
+    )
+    return NO if came.faults else DONE
+
+
+def _ask_replaces_original(args: argparse.Namespace, console: Console) -> bool | None:
     """Return the answer from the options or the terminal, or None if there is none."""
     if args.replace_original or args.trial:
         return bool(args.replace_original)
@@ -27,13 +119,43 @@ def ask_replaces_original(args: argparse.Namespace, console: Console) -> bool | 
     return {"y": True, "yes": True, "n": False, "no": False}.get(sys.stdin.readline().strip().lower())
 
 
-def mention_trial(target: Home, console: Console) -> None:
+def _mention_trial(target: Home, console: Console) -> None:
     """Say how to end the trial, if a restore is one."""
     if is_trial(target.backups):
         console.say(
             "This is a trial restore, which erases nothing from backups. If it replaces the original, run: "
             f"lucid-node backup replace-original --home {shell_word(target.path)}"
         )
+
+
+@with_destination
+def add_missing_sessions(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
+    """Add a backup's sessions to this data directory. Exit with 1 if something could not be added."""
+    from node.backup.restores.add_sessions import add_sessions
+
+    home.check()
+    check_readable(store)
+    secrets = unlock(home, args.passphrase_file)
+    config = selected_settings(args, home)
+    if "append_only" not in args and read_access(home.backups, store.title).get("backup_append_only"):
+        config = replace(config, backup_append_only=True)
+    with erasing_afterwards(home, secrets, console.warn):
+        result = add_sessions(
+            home, secrets, store, progress_reporter(console, "fetched"), append_only=config.backup_append_only
+        )
+        remember_destination(home.backups, store.title, config)
+    console.log_sessions(result.added)
+    console.logged_outcome = "failed" if result.faults else None
+    console.say(
+        f"Added {format_count(len(result.added), 'session')} and {format_count(result.chunks, 'chunk')} "
+        f"from {store.title}."
+    )
+    for session in result.deleted:
+        console.say(f"The backup records that session {session[:12]} was deleted, so it is now deleted here too.")
+    for warning in (*result.warnings, *(f"incomplete: {fault}" for fault in result.faults)):
+        console.warn(warning)
+    console.result({"place": store.title, **asdict(result)})
+    return NO if result.faults else DONE
 
 
 def end_trial(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -61,7 +183,46 @@ def end_trial(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def add_trial_options(parser: CommandParser) -> None:
+def define_restore(parser: CommandParser) -> None:
+    """Define `lucid-node backup restore`."""
+    parser.describe(
+        logged(restore_snapshot, directory=lambda args: args.folder),
+        "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
+        examples=["lucid-node backup restore restored --from /media/disk/lucid"],
+    )
+    parser.add_argument(
+        "folder", metavar="DIR", help="the data directory to create, or one that has only the same keys"
+    )
+    parser.add_argument(
+        "--vault-passphrase-file",
+        metavar="FILE",
+        help="a file with the passphrase of the keys in DIR, if it differs from that of the backup",
+    )
+    add_source_options(parser)
+    add_node_option(parser)
+    snapshot = parser.add_mutually_exclusive_group()
+    snapshot.add_argument(
+        "--at",
+        metavar="DATE",
+        type=date_options.since,
+        help="restore the newest snapshot from before this date (default: the newest that has every session)",
+    )
+    snapshot.add_argument("--snapshot", metavar="ID", help="restore this snapshot, as `backup list` shows it")
+    recordings = parser.add_mutually_exclusive_group()
+    recordings.add_argument(
+        "--no-chunks", action="store_true", help="skip the recordings, for example to fetch them from the network later"
+    )
+    parser.keep_abbreviations("--no-chunks")
+    recordings.add_argument(
+        "--all-here",
+        action="store_true",
+        help="also restore the recordings that were at store.chunks_to, if that location is lost too",
+    )
+    date_options.add_time_zone(parser)
+    _add_trial_options(parser)
+
+
+def _add_trial_options(parser: CommandParser) -> None:
     """Add the options that answer the question of `backup restore`."""
     parser.keep_abbreviations("--region", "--to")
     answer = parser.add_mutually_exclusive_group()
@@ -74,6 +235,19 @@ def add_trial_options(parser: CommandParser) -> None:
     answer.add_argument(
         "--trial", action="store_true", help="the original stays in use, so DIR only reads the original's backups"
     )
+
+
+def define_add_sessions(parser: CommandParser) -> None:
+    """Define `lucid-node backup add-sessions`."""
+    parser.describe(
+        logged(add_missing_sessions),
+        "Adds the sessions that this data directory lacks, for example from a newer disk than the one you restored, "
+        "and merges labels, notes and legal holds. A session that was deleted on either side is deleted here. "
+        "Exits with 1 if something could not be added.",
+        examples=["lucid-node backup add-sessions --from /media/disk/lucid"],
+    )
+    add_destination_options(parser, "--from")
+    parser.set_defaults(destination_option="--from")
 
 
 def define_replace_original(parser: CommandParser) -> None:

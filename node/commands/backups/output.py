@@ -1,0 +1,43 @@
+"""The output that several `backup` commands share."""
+
+from collections.abc import Callable
+
+from node.backup.paths import BackupPaths
+from node.backup.receipts import shares_disk
+from node.backup.restores.overview import describe_backups, format_backup
+from node.home.data_directory import Home
+from node.objectstore.backends import ObjectStore
+from node.text.console import Console, format_count
+from node.wallet.vault import Secrets
+
+
+def print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -> None:
+    """Print a line for the backup of each node."""
+    for overview in describe_backups(store, nodes):
+        console.say(f"  {format_backup(overview)}")
+
+
+def count_sessions(total: int, deleted: int) -> str:
+    """Return the number of sessions in words, with the deleted ones counted separately."""
+    records = f" and the signed records of {format_count(deleted, 'deleted session')}" if deleted else ""
+    return format_count(total - deleted, "session") + records
+
+
+def report_same_disk(home: Home, store: ObjectStore, console: Console) -> bool:
+    """Say so if the backup is on the same disk as the data, and return whether it is."""
+    if same_disk := shares_disk(BackupPaths.of(home), store):
+        console.say("This backup is on the same disk as your data, and would be lost with it.")
+    return same_disk
+
+
+def progress_reporter(console: Console, what: str) -> Callable[[int, int], None]:
+    """Return a function that shows how many of the total are done, on one line."""
+    line = console.progress(what)
+
+    def show_progress(done: int, total: int) -> None:
+        line.total = total
+        line.update(done)
+        if done >= total:
+            line.end()
+
+    return show_progress
