@@ -170,7 +170,7 @@ def test_long_tests_can_be_imported_and_find_their_fixtures():
         ("monkeypatch.setattr('node.cli.NAME', 1)", "main"),
         ("patch('node.cli.NAME', 1)", "main"),
         ("script = f'from node.cli import NAME; print({x})'", "main"),
-        ("[python, '-m', 'tests.NAME']", "wheels"),
+        ("[python, '-m', 'tests.NAME']", "costs"),
         ("[python, '-m', 'node', 'NAME']", "status"),
         ("server.lucid('access', 'NAME', device)", "revoke"),
         ("typed(home, 'verify', session, '--NAME')", "seen"),
