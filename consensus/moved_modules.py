@@ -59,18 +59,19 @@ node.appliance -> node.health: exposure=check_exposure home=check_home machine=c
 node.appliance.updates -> node.appliance: environment=venv releases=release_info versions=installed_versions
 node.appliance.updates -> node.updates: building=build debian fetching=tuf_client publishing=tuf_repository
     switching=rollback telling=status units=systemd_units updating=updater wishes=preferences
-node.backup -> node.backup: account=last_run daily=upkeep_jobs scheduler=upkeep_jobs
+node.backup -> node.backup: account=last_run daily=upkeep_jobs paths=source scheduler=upkeep_jobs
 node.backup -> node.backup.checks: drilling=restore_test restore_test
 node.backup -> node.backup.deletions: erasure forget prune
-node.backup -> node.backup.destinations: cache destination known=cache
 node.backup -> node.backup.restores: restore restore_target=target restoring=restore
 node.backup -> node.backup.runs: create making=create recordings upload=create
-node.backup -> node.backup.storage: contents digests inventory listing locks repository rows=contents series=repository
-    snapshots vaults workers
+node.backup -> node.backup.storage: contents digests inventory listing locks rows=contents snapshots vaults workers
+node.backup -> node.backup_destinations: cache destination=marker known=cache known_destinations=settings local_lock
+    repository series=repository
 node.backup -> node.objectstore: places=backends s3
+node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.runs: rotation
-node.backup.destinations -> node.backup.storage: digests inventory listing locks origin repository reserve snapshots
-    vaults workers
+node.backup.destinations -> node.backup.storage: digests inventory listing locks origin reserve snapshots vaults workers
+node.backup.destinations -> node.backup_destinations: cache connection destination=marker manage presence repository
 node.backup.reuse -> node.backup.runs: surveys tables
 node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates following=follower
     news=session_events onsystem=contract_calls session_calls=engine showing=oracle_updates wanted=outbox_rows
@@ -171,6 +172,8 @@ node.payroll -> node.payouts.payrolls: closing=period_close month=payroll
 node.sandbox -> node.testbed.sandbox: __main__ blocks events faults=server fronts ledger parameters process
     running=process server tvm wallet_api wire
 node.search -> node.search: audit_entries=indexer screen_entries=indexer
+node.sessions -> node.backup_destinations: backup_destinations=destination backup_receipts=receipts
+node.sessions -> node.home: trial_restore
 node.sessions -> node.sessions: desk=open_home naming=id_prefix
 node.sessions -> node.sessions.export: playback playback_api proof_bundle proof_page verification
 node.sessions -> node.sessions.index: annotations dossier=metadata_archive indexlog=index_log pointer sharing=sync

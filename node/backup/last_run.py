@@ -10,12 +10,12 @@ from typing import Annotated, ClassVar, Final, TypedDict, Unpack
 
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
+from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.receipts import load_receipts
 from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.sessions.backup_destinations import cache_folder
-from node.sessions.backup_receipts import load_receipts
-from node.sessions.trial_restore import is_declared_trial, is_restored
+from node.home.trial_restore import is_declared_trial, is_restored
 from node.text.console import format_count, format_time
 from pipeline import durable
 

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, replace
 
+from node.backup_destinations.receipts import BackupReceipt, load_receipts
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.sessions.backup_receipts import BackupReceipt, load_receipts
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Keeping a destination's receipt (node/sessions/backup_receipts) in step with what is stored there."""
+"""Keeping a destination's receipt (node/backup_destinations/receipts) in step with what is stored there."""
 
 import shutil
 from collections.abc import Callable, Iterable
@@ -8,11 +8,11 @@ from pathlib import Path
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.backup.last_run import save_check
-from node.backup.paths import BackupPaths
+from node.backup.source import BackupPaths
+from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.receipts import BackupReceipt, load_receipt, remove_receipt, save_receipt
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
-from node.sessions.backup_destinations import cache_folder
-from node.sessions.backup_receipts import BackupReceipt, load_receipt, remove_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import Row, sessions_in, sessions_missing_records
 from node.store.reading import Reader

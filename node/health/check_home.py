@@ -20,6 +20,7 @@ from node.backup.last_run import (
     load_failed_checks,
     load_overdue_warning,
 )
+from node.backup_destinations.receipts import describe_deleted_elsewhere, load_receipts
 from node.control.client import answers, has_process
 from node.exits import CommandError, reason
 from node.files.failures import kind_of
@@ -28,7 +29,7 @@ from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, failed_work, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
-from node.sessions.backup_receipts import describe_deleted_elsewhere, load_receipts
+from node.home.trial_restore import is_restored
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
@@ -37,7 +38,6 @@ from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.sessions.storage.own_lease import describe_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE
-from node.sessions.trial_restore import is_restored
 from node.store import redofile
 from node.store.compaction import should_compact
 from node.store.integrity import RECOVER_HINT, REDO, is_behind, is_readable

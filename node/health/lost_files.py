@@ -14,7 +14,9 @@ from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.alerts.state import HEALTH_STATE, load_health_state
 from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
-from node.backup.paths import FileChecks
+from node.backup.source import FileChecks
+from node.backup_destinations.destination import DESTINATION_IDS
+from node.backup_destinations.receipts import load_receipts
 from node.exits import CommandError
 from node.files.state_file import DamagedFileError, DamageScan, OnDamage
 from node.health.state_catalog import STATE_FILES
@@ -22,8 +24,6 @@ from node.home.data_directory import Home
 from node.network_spec.membership import NETWORK
 from node.payouts.batches.inbox import SIGNED_BATCH
 from node.payouts.stages.stage_change import APPLIED, APPLIED_STAGES, OUTDATED
-from node.sessions.backup_destinations import DESTINATION_IDS
-from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.parts import NOT_IN_SNAPSHOTS
 from node.sessions.read_home import open_for_reading

@@ -9,13 +9,15 @@ from node.alerts.desktop import SHOWN_ALERTS
 from node.alerts.state import HEALTH_STATE
 from node.backup.checks.read_back import READ_TIMES
 from node.backup.checks.results import LAST_CHECK
-from node.backup.destinations.cache import (
+from node.backup.last_run import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
+from node.backup_destinations.cache import (
     CACHED_SNAPSHOT,
     DESTINATION_ACCESS,
     DESTINATION_NOTE,
     WRITTEN_SNAPSHOTS,
 )
-from node.backup.last_run import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
+from node.backup_destinations.destination import DESTINATION_IDS, NAMED_DESTINATIONS
+from node.backup_destinations.receipts import RECEIPT
 from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE
@@ -35,8 +37,6 @@ from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
 from node.payouts.stages.stage_change import APPLIED_STAGES
 from node.search.index_files import SEARCH_REVISION
-from node.sessions.backup_destinations import DESTINATION_IDS, NAMED_DESTINATIONS
-from node.sessions.backup_receipts import RECEIPT
 from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.storage.offload import OFFLOAD_POSITION
 from node.sessions.storage.store_location import STORE_MOVE

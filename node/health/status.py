@@ -20,6 +20,8 @@ from node.backup.last_run import (
     load_overdue_warning,
     load_shown_status,
 )
+from node.backup_destinations.destination import Destination, load_destinations
+from node.backup_destinations.receipts import BackupReceipt, possible_copies
 from node.control.client import (
     DaemonStartingError,
     DaemonUnresponsiveError,
@@ -32,14 +34,13 @@ from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.home.data_directory import Home
+from node.home.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.payrolls.due_file import DuePeriod, read_due
-from node.sessions.backup_destinations import Destination, load_destinations
-from node.sessions.backup_receipts import BackupReceipt, possible_copies
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion, deletion_of, due_sessions, orphan_totals
@@ -54,7 +55,6 @@ from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sessions.storage.own_lease import OwnLease, read_own_lease
 from node.sessions.storage.replica_disk import DISK_FAILURE, find_missing_disk
 from node.sessions.storage.tiers import chunks_of
-from node.sessions.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import Reader, has_store

@@ -8,22 +8,22 @@ import trio
 from blake3 import blake3
 
 from node.backup.deletions.erasure import has_destinations
-from node.backup.destinations.cache import DAMAGED
-from node.backup.destinations.destination import recognize
-from node.backup.known_destinations import open_known_destinations
-from node.backup.local_lock import backup_lock
-from node.backup.paths import BackupPaths
 from node.backup.restores.restore import ChunkLocator
+from node.backup.source import BackupPaths
 from node.backup.storage.contents import file_key, rows_in
 from node.backup.storage.inventory import fetch_piece
-from node.backup.storage.repository import ObjectChangedError
 from node.backup.storage.snapshots import read_catalog
+from node.backup_destinations.cache import DAMAGED
+from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.marker import recognize
+from node.backup_destinations.receipts import withdraw_sessions
+from node.backup_destinations.repository import ObjectChangedError
+from node.backup_destinations.settings import open_known_destinations
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.proofs.scrub_checks import DamagedPart
-from node.sessions.backup_receipts import withdraw_sessions
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_store

@@ -10,13 +10,13 @@ from node.admin_log.writer import AdminLog
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import Config
+from node.home.trial_restore import is_trial, may_erase_elsewhere
 from node.sessions.library import SessionLibrary, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
 from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.timestamps.files import TimestampFiles
-from node.sessions.trial_restore import is_trial, may_erase_elsewhere
 from node.store import Store, redofile
 from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore

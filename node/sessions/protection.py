@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
+from node.backup_destinations.receipts import BackupReceipt, load_receipts, unrecorded_backup_time
 from node.sessions import summaries
-from node.sessions.backup_receipts import BackupReceipt, load_receipts, unrecorded_backup_time
 from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import all_summary_rows, newest, sessions_in

@@ -12,8 +12,8 @@ from typing import Final
 from node.backup.checks.due import Destinations
 from node.home.data_directory import Home
 from node.home.settings import Config
+from node.home.trial_restore import is_trial
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.trial_restore import is_trial
 from node.store.integrity import DATA
 from node.upkeep.schedule import UpkeepJob
 from node.upkeep.state import SessionCounts

@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from consensus.ids import Millis, SessionId
+from node.backup_destinations.receipts import BackupReceipt, save_receipt
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.sessions.backup_receipts import BackupReceipt, save_receipt
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.snapshot_rows import erase_rows
 from node.sessions.index import body_parts

@@ -12,6 +12,13 @@ import pytest
 from consensus.encoding import encode
 from consensus.ids import Digest, Millis, SessionId
 from node.backup.last_run import BackupAccount, save_backup_status
+from node.backup_destinations.receipts import (
+    BackupReceipt,
+    load_receipts,
+    remove_receipt,
+    save_receipt,
+    withdraw_sessions,
+)
 from node.cli import main
 from node.health import check_home
 from node.health.metrics import format_metrics
@@ -19,7 +26,6 @@ from node.health.monitor import check_once
 from node.health.report_data import collect_report_data
 from node.home.data_directory import Home
 from node.home.disks import is_same_disk
-from node.sessions.backup_receipts import BackupReceipt, load_receipts, remove_receipt, save_receipt, withdraw_sessions
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.protection import GRACE_MS, LEVELS, KnownBackups, describe_totals
 from node.sessions.read_home import open_for_reading

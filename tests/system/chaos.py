@@ -38,7 +38,7 @@ import trio
 
 from consensus.errors import LucidError
 from node.backup.restores.restore import OpenedSeries, restore
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.repository import SnapshotSeries
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home
 from node.network_spec.parameters import DEFAULT_RULES

@@ -7,7 +7,7 @@ import pytest
 
 from node.control.client import stop_daemon
 from node.home.data_directory import Home
-from node.sessions.trial_restore import is_declared_trial, is_trial
+from node.home.trial_restore import is_declared_trial, is_trial
 from node.wallet.new_home import create_home
 from tests.browser import browser
 from tests.showcase import recent_starts, store_visits

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.backup.destinations.manage import list_destinations
+from node.backup_destinations.manage import list_destinations
 from node.control.client import answers, stop_daemon
 from node.home.data_directory import Home
 from tests.browser import Browser, browser

@@ -25,8 +25,8 @@ from node.backup.checks.results import RESULT_FILE, CheckRecord, CheckScope, loa
 from node.backup.last_run import DAY_MS
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.listing import digest_of
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.repository import SnapshotSeries
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 from pipeline.clock import wall_ms

@@ -5,11 +5,11 @@ from typing import Final
 from node.backup.checks.restore_test import RestoreTest, RestoreTestResult
 from node.backup.checks.results import CheckScope
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
 from node.backup.runs.create import back_up_and_record
-from node.backup.storage.repository import SnapshotSeries
+from node.backup.source import BackupSource
 from node.backup.storage.vaults import OpenedSeries
 from node.backup.storage.workers import ProgressCallback
+from node.backup_destinations.repository import SnapshotSeries
 from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets, seal_vault
 

@@ -15,12 +15,8 @@ from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.results import CheckScope
 from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.destinations.cache import DAMAGED
-from node.backup.destinations.destination import DestinationKey, recognize
 from node.backup.last_run import save_check, update_backup_status
-from node.backup.local_lock import backup_lock
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
 from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.restores.restore import (
     ChunkLocator,
@@ -30,18 +26,22 @@ from node.backup.restores.restore import (
     restore_records,
 )
 from node.backup.runs.recordings import FaultReport
+from node.backup.source import BackupSource
 from node.backup.storage.inventory import fetch_piece
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
 from node.backup.storage.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.storage.vaults import OpenedSeries, has_vault
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.cache import DAMAGED
+from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.marker import DestinationKey, recognize
+from node.backup_destinations.receipts import load_receipt, save_receipt
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home
 from node.home.layout import remove_tree
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
-from node.sessions.backup_receipts import load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_restore_test import check_exported_keys
 from node.sessions.read_home import open_for_reading

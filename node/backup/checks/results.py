@@ -6,9 +6,9 @@ from typing import Final, TypedDict
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS, load_backup_status, load_failed_checks
+from node.backup_destinations.destination import cache_folder
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
-from node.sessions.backup_destinations import cache_folder
 from node.text.console import format_count, format_time
 
 COVERAGE_DAYS: Final = 30
@@ -83,7 +83,7 @@ def is_check_due(state: Path, key: str, now: int) -> bool:
 
 def check_summary(state: Path, key: str, now: int) -> CheckSummary:
     """Return what is known about a destination, without contacting it."""
-    from node.backup.destinations.cache import read_cached_snapshots  # a waiting scheduler does not need it
+    from node.backup_destinations.cache import read_cached_snapshots  # a waiting scheduler does not need it
 
     record = load_check(cache_folder(state, key))
     # Releases up to 0.4.0 stored only the warning about a failed test and the snapshot that passed one.

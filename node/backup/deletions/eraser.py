@@ -19,15 +19,15 @@ from consensus.records import pack, unpack
 from node.backup.deletions.old_versions import find_in_old_versions
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_tombstones, with_records
-from node.backup.destinations.cache import DestinationCache
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.inventory import fetch_piece, manifest_digest
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
 from node.backup.storage.reserve import release_reserve
 from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.workers import as_finished
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.queries import DELETIONS

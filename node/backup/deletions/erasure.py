@@ -9,27 +9,27 @@ from typing import Final
 from consensus.ids import Millis, SessionId
 from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache, check_access
-from node.backup.destinations.destination import DestinationKey, identify
-from node.backup.destinations.presence import all_destinations
-from node.backup.known_destinations import KnownDestination, known_destinations, open_known
-from node.backup.local_lock import BackupRunningError, erasure_lock
-from node.backup.paths import BackupPaths
 from node.backup.receipts import write_receipt
+from node.backup.source import BackupPaths
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.cache import DestinationCache, check_access
+from node.backup_destinations.destination import Destination
+from node.backup_destinations.local_lock import BackupRunningError, erasure_lock
+from node.backup_destinations.marker import DestinationKey, identify
+from node.backup_destinations.presence import all_destinations
+from node.backup_destinations.receipts import BackupReceipt, load_receipt, unrecorded_backup_time, withdraw_sessions
+from node.backup_destinations.repository import SnapshotSeries
+from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
+from node.home.trial_restore import UNTIL_REPLACED, is_trial, refuse_in_trial
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError
 from node.objectstore.versions import UNTIL_EXPIRED
-from node.sessions.backup_destinations import Destination
-from node.sessions.backup_receipts import BackupReceipt, load_receipt, unrecorded_backup_time, withdraw_sessions
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
-from node.sessions.trial_restore import UNTIL_REPLACED, is_trial, refuse_in_trial
 from node.store.reading import Reader, has_store
 from node.text.console import format_count
 from node.wallet.vault import Secrets

@@ -5,18 +5,18 @@ from dataclasses import dataclass, replace
 
 from consensus.ids import Millis
 from node.backup.deletions.prune import Pruner
-from node.backup.destinations.destination import DestinationKey, identify, recognize
-from node.backup.local_lock import backup_lock
-from node.backup.paths import BackupPaths
 from node.backup.receipts import limit_receipt
+from node.backup.source import BackupPaths
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
+from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.marker import DestinationKey, identify, recognize
+from node.backup_destinations.receipts import load_receipt, save_receipt
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.exits import UsageError
+from node.home.trial_restore import refuse_in_trial
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_receipts import load_receipt, save_receipt
-from node.sessions.trial_restore import refuse_in_trial
 from node.wallet.vault import Secrets
 
 

@@ -10,8 +10,8 @@ from itertools import dropwhile
 from typing import Final
 
 from consensus.ids import SessionId
-from node.backup.destinations.cache import DestinationCache
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.repository import SnapshotSeries
 from node.objectstore.backends import ObjectStore
 from node.objectstore.versions import VERSIONING_NOTE, VersionedStore, has_versioning, may_keep_versions
 

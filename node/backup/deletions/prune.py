@@ -9,10 +9,10 @@ from contextlib import suppress
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import ObjectChangedError, SnapshotSeries
 from node.backup.storage.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.storage.vaults import vault_names
 from node.backup.storage.workers import as_finished
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.text.console import format_count
 from pipeline.proofs.manifest import Chunk

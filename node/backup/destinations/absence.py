@@ -4,16 +4,16 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from node.backup.destinations.presence import all_destinations, find_disks, holds_backup
 from node.backup.last_run import load_failed_checks, save_check
-from node.backup.local_lock import backup_lock
-from node.backup.paths import BackupPaths
 from node.backup.receipts import limit_receipt, shares_disk
+from node.backup.source import BackupPaths
+from node.backup_destinations.destination import Destination
+from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.presence import all_destinations, find_disks, holds_backup
+from node.backup_destinations.receipts import load_receipts
 from node.exits import ErrorId, UnavailableError
 from node.home import disks
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import Destination
-from node.sessions.backup_receipts import load_receipts
 from node.text.console import shell_word
 
 

@@ -14,27 +14,27 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from node.backup.calls import IMPORT_RECORDS
 from node.backup.deletions.restoring import read_for_restore
-from node.backup.destinations.destination import DestinationKey, recognize, register
 from node.backup.last_run import load_failed_checks
-from node.backup.local_lock import erasure_lock
-from node.backup.paths import BackupPaths
 from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator, create_parents
 from node.backup.restores.session_rows import MissingRows
+from node.backup.source import BackupPaths
 from node.backup.storage.contents import pack_rows, path_from_key
 from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.origin import read_origin
-from node.backup.storage.repository import ObjectChangedError
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.local_lock import erasure_lock
+from node.backup_destinations.marker import DestinationKey, recognize, register
+from node.backup_destinations.receipts import BackupReceipt, load_receipt
+from node.backup_destinations.repository import ObjectChangedError
 from node.control.declaration import NoFields
 from node.exits import UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
-from node.sessions.backup_receipts import BackupReceipt, load_receipt
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.entry_view import INDEX

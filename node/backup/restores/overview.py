@@ -8,8 +8,8 @@ from typing import TypedDict
 from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.origin import read_origin
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.snapshots import SnapshotCatalog, choose
+from node.backup_destinations.repository import SnapshotSeries
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.text.console import format_count, format_time, shell_word

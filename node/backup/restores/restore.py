@@ -20,32 +20,32 @@ from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
-from node.backup.destinations.cache import DAMAGED, DestinationCache
-from node.backup.destinations.destination import DestinationKey, register
-from node.backup.destinations.presence import key_at
-from node.backup.paths import BackupPaths
 from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restores.target import check_vault, prepare_target
 from node.backup.runs.recordings import FaultReport
+from node.backup.source import BackupPaths
 from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key
 from node.backup.storage.inventory import END, WITH_RECORDINGS
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.storage.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
 from node.backup.storage.vaults import OpenedSeries
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.cache import DAMAGED, DestinationCache
+from node.backup_destinations.marker import DestinationKey, register
+from node.backup_destinations.presence import key_at
+from node.backup_destinations.receipts import BackupReceipt, load_receipt, save_receipt
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors, reason
 from node.home.data_directory import Home
+from node.home.trial_restore import answer_trial, begin_trial
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
-from node.sessions.backup_receipts import BackupReceipt, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_export import era_keys
 from node.sessions.open_home import open_store
 from node.sessions.records import Row, sessions_in, sessions_missing_records
 from node.sessions.storage.tiers import chunks_of
-from node.sessions.trial_restore import answer_trial, begin_trial
 from node.store import Put
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import TieredChunks
@@ -135,7 +135,7 @@ class RestoreRequest:
     """Whether to restore the recordings that were at `store.chunks_to` as well."""
     append_only: bool = False
     replaces_original: bool | None = None
-    """The owner's answer. Unless it is True, the directory is a trial (node/sessions/trial_restore)."""
+    """The owner's answer. Unless it is True, the directory is a trial (node/home/trial_restore)."""
 
 
 def restore_home(

@@ -7,8 +7,8 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import Final
 
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.vaults import OpenedSeries, vault_names
+from node.backup_destinations.repository import SnapshotSeries
 from node.control.client import answers
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home

@@ -1,21 +1,21 @@
-"""What a trial restore (node/sessions/trial_restore) may add to a destination, and the end of a trial."""
+"""What a trial restore (node/home/trial_restore) may add to a destination, and the end of a trial."""
 
 from pathlib import Path
 
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.destinations.cache import DestinationCache
-from node.backup.paths import BackupPaths
-from node.backup.storage.repository import SnapshotSeries
+from node.backup.source import BackupPaths
 from node.backup.storage.snapshots import snapshot_id
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.receipts import load_receipt, load_receipts, possible_copies
+from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors
+from node.home.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_receipts import load_receipt, load_receipts, possible_copies
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
-from node.sessions.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
 from node.store.reading import has_store
 from node.wallet.vault import Secrets
 

@@ -20,39 +20,39 @@ from node.backup.deletions.freeing import erase_without_snapshot, prune_without_
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all
 from node.backup.destinations.absence import refuse_empty_mount_point
-from node.backup.destinations.cache import DAMAGED, DestinationCache, destination_files, mark_old_passphrase
-from node.backup.destinations.destination import DestinationKey, identify
-from node.backup.destinations.presence import key_at
 from node.backup.last_run import save_check, update_backup_status
-from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.options import BackupOptions, includes_recordings
-from node.backup.paths import BackupPaths, BackupSource
 from node.backup.receipts import write_receipt
 from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.runs.surveys import SurveyCache
 from node.backup.runs.tables import TableWriter, listing_writer
+from node.backup.source import BackupPaths, BackupSource
 from node.backup.storage.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.inventory import Coverage, SessionInventory, fetch_piece
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
 from node.backup.storage.origin import write_origin
-from node.backup.storage.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.storage.reserve import keep_reserve
 from node.backup.storage.snapshots import StoredSnapshot
 from node.backup.storage.vaults import store_vault
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.cache import DAMAGED, DestinationCache, destination_files, mark_old_passphrase
+from node.backup_destinations.destination import Destination
+from node.backup_destinations.local_lock import BackupRunningError, backup_lock
+from node.backup_destinations.marker import DestinationKey, identify
+from node.backup_destinations.presence import key_at
+from node.backup_destinations.receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
+from node.backup_destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.exits import CommandError, UnavailableError, reason
+from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
-from node.sessions.backup_destinations import Destination
-from node.sessions.backup_receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import is_outdated, open_for_reading
 from node.sessions.records import sessions_in, sessions_missing_records
-from node.sessions.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.text.console import format_count

@@ -4,16 +4,16 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from node.backup.destinations.connection import destination_warnings
-from node.backup.destinations.presence import key_at
-from node.backup.known_destinations import connected_destinations, open_known, remember_destination
 from node.backup.last_run import update_backup_status
-from node.backup.local_lock import BackupRunningError
 from node.backup.options import BackupOptions, options_from_config
-from node.backup.paths import BackupSource, FileChecks
 from node.backup.restores.trial import DeclaredTrialError
 from node.backup.runs.create import BackupResult, back_up_and_record
+from node.backup.source import BackupSource, FileChecks
 from node.backup.storage.workers import ProgressCallback
+from node.backup_destinations.connection import destination_warnings
+from node.backup_destinations.local_lock import BackupRunningError
+from node.backup_destinations.presence import key_at
+from node.backup_destinations.settings import connected_destinations, open_known, remember_destination
 from node.exits import CommandError, UnavailableError, reason
 from node.home.data_directory import Home
 from node.home.settings import Config

@@ -13,9 +13,9 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.backup.destinations.cache import DestinationCache
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.repository import SnapshotSeries
 from node.store.chunks import fanout
 
 SAVED_FROM_CHUNKS: Final = 1000

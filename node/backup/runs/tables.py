@@ -12,11 +12,11 @@ from typing import Final, NamedTuple, Protocol
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis
-from node.backup.destinations.cache import DestinationCache
 from node.backup.last_run import DAY_MS
 from node.backup.runs.surveys import SurveyCache
 from node.backup.storage.contents import PieceWriter
 from node.backup.storage.inventory import INVENTORY_TABLES, SessionInventory
+from node.backup_destinations.cache import DestinationCache
 from node.store.integrity import REDO, REDO_ID_BYTES, redo_position
 from node.store.reading import Reader
 from node.store.redo import LOGGED

@@ -18,7 +18,7 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.backup.storage.contents import RECORD, PieceWriter, rows_in
-from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.store.rows import decode, encode

@@ -13,11 +13,11 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Millis
-from node.backup.destinations.cache import DestinationCache
 from node.backup.last_run import DAY_MS
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.workers import as_finished
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.repository import SnapshotSeries
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 
 CACHED_MS: Final = 7 * DAY_MS

@@ -23,9 +23,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.destination import DestinationKey
-from node.backup.storage.repository import ObjectChangedError
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.marker import DestinationKey
+from node.backup_destinations.repository import ObjectChangedError
 from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError

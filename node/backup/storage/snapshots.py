@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from node.backup.destinations.cache import DestinationCache
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.origin import read_origin
-from node.backup.storage.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.storage.workers import in_order
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.exits import UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
 from node.text.console import format_count, format_time

@@ -15,7 +15,7 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.backup.storage.repository import READ_ATTEMPTS, SnapshotSeries
+from node.backup_destinations.repository import READ_ATTEMPTS, SnapshotSeries
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError

@@ -7,24 +7,25 @@ from functools import partial
 from pathlib import Path
 
 from node.backup.deletions.erasure import erasing_afterwards
-from node.backup.destinations.connection import (
+from node.backup.options import options_from_config
+from node.backup.restores.trial import check_may_add
+from node.backup.runs.create import BackupResult, back_up_and_record
+from node.backup.runs.rotation import back_up_connected
+from node.backup.source import BackupPaths, BackupSource
+from node.backup.storage.snapshots import snapshot_id
+from node.backup_destinations.connection import (
     create_directory,
     destination_warnings,
     open_destination,
     probe_destination,
     refuse_new_directory_inside,
 )
-from node.backup.destinations.manage import add_destination
-from node.backup.destinations.presence import all_destinations, key_at
-from node.backup.known_destinations import (
+from node.backup_destinations.destination import location_of
+from node.backup_destinations.manage import add_destination
+from node.backup_destinations.presence import all_destinations, key_at
+from node.backup_destinations.settings import (
     remember_destination,
 )
-from node.backup.options import options_from_config
-from node.backup.paths import BackupPaths, BackupSource
-from node.backup.restores.trial import check_may_add
-from node.backup.runs.create import BackupResult, back_up_and_record
-from node.backup.runs.rotation import back_up_connected
-from node.backup.storage.snapshots import snapshot_id
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
 from node.commands.backups.output import progress_reporter, report_same_disk
 from node.commands.backups.reminders import offer_login_start
@@ -52,10 +53,9 @@ from node.commands.backups.snapshots import (
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.runtime.startup import permanent_imports
-from node.sessions.backup_destinations import location_of
-from node.sessions.trial_restore import is_trial
 from node.text.console import Console, format_count, size
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets

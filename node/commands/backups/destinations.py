@@ -4,7 +4,8 @@ import argparse
 from collections.abc import Iterator
 
 from node.backup.checks.results import CheckSummary, check_summary, describe_check
-from node.backup.destinations.manage import (
+from node.backup_destinations.destination import Destination
+from node.backup_destinations.manage import (
     DestinationStatus,
     find_destination,
     list_destinations,
@@ -14,7 +15,6 @@ from node.backup.destinations.manage import (
 from node.commands.options import CommandParser, logged, not_logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
-from node.sessions.backup_destinations import Destination
 from node.text.console import Console, format_count, format_time
 from pipeline.clock import wall_ms
 

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from node.backup.paths import BackupPaths
 from node.backup.receipts import shares_disk
 from node.backup.restores.overview import describe_backups, format_backup
+from node.backup.source import BackupPaths
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.text.console import Console, format_count

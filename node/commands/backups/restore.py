@@ -8,14 +8,14 @@ from functools import partial
 from pathlib import Path
 
 from node.backup.deletions.erasure import erase_from_backups, erasing_afterwards
-from node.backup.destinations.cache import read_access
-from node.backup.known_destinations import (
-    remember_destination,
-)
 from node.backup.restores.overview import check_readable
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.backup.storage.snapshots import snapshot_id
 from node.backup.storage.vaults import SeveralBackupsError
+from node.backup_destinations.cache import read_access
+from node.backup_destinations.settings import (
+    remember_destination,
+)
 from node.commands import date_options
 from node.commands.backups.output import count_sessions, print_backups, progress_reporter
 from node.commands.backups.selection import (
@@ -31,9 +31,9 @@ from node.commands.options import CommandParser, logged
 from node.control.client import answers
 from node.exits import DONE, NO
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.objectstore.backends import ObjectStore
 from node.sessions.local import LocalSessions
-from node.sessions.trial_restore import is_trial
 from node.text.console import Console, format_count, format_time, shell_word
 from node.wallet.passphrases import passphrase_of, unlock, vault_bytes
 

@@ -9,27 +9,27 @@ from dataclasses import replace
 from functools import cache, partial, wraps
 
 from node.backup.destinations.absence import AbsentDisk, withdraw_wiped
-from node.backup.destinations.connection import (
+from node.backup.last_run import load_backup_status
+from node.backup.restores.overview import check_readable
+from node.backup.source import BackupPaths
+from node.backup.storage.vaults import OpenedSeries, open_series, vault_names
+from node.backup_destinations.connection import (
     open_destination,
 )
-from node.backup.destinations.presence import all_destinations, key_at
-from node.backup.known_destinations import (
+from node.backup_destinations.destination import location_of
+from node.backup_destinations.presence import all_destinations, key_at
+from node.backup_destinations.repository import SnapshotSeries
+from node.backup_destinations.settings import (
     connected_destinations,
     select_destination,
     suggest_name,
 )
-from node.backup.last_run import load_backup_status
-from node.backup.paths import BackupPaths
-from node.backup.restores.overview import check_readable
-from node.backup.storage.repository import SnapshotSeries
-from node.backup.storage.vaults import OpenedSeries, open_series, vault_names
 from node.commands.options import CommandHandler, CommandParser
 from node.exits import UNAVAILABLE, CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import location_of
 from node.text.console import Console
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault

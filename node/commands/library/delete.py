@@ -11,6 +11,7 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.sessions.calls import (
     DELETE,
     DELETE_SESSIONS,
@@ -27,7 +28,6 @@ from node.sessions.calls import (
 from node.sessions.deletions.remains import ENCRYPTED_COPY, Remainder, find_remains
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller, ask_or_run_locally
-from node.sessions.trial_restore import is_trial
 from node.text.console import Console, format_count, format_time, size
 
 

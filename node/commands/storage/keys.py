@@ -8,7 +8,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from node.appliance import recovery
-from node.backup.destinations.passphrase import replace_passphrase
+from node.backup.passphrase import replace_passphrase
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import answers
 from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError

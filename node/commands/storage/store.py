@@ -15,12 +15,12 @@ from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
 from node.home.replica_location import directory_of
+from node.home.trial_restore import refuse_in_trial
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.storage import store_location
 from node.sessions.storage.replica_disk import claim_replica_directory
 from node.sessions.storage.tier_marker import TierRegistration
 from node.sessions.storage.tiers import chunks_of, offload_settings
-from node.sessions.trial_restore import refuse_in_trial
 from node.text.console import Console, Progress, format_count
 from node.wallet.passphrases import public_node_id, unlock
 

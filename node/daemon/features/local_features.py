@@ -6,7 +6,7 @@ from functools import partial
 import trio
 
 from consensus.ids import Millis, SessionId
-from node.backup.destinations.passphrase import replace_passphrase
+from node.backup.passphrase import replace_passphrase
 from node.control.server import ControlServer
 from node.jobs.api import JobApi
 from node.runtime.supervisor import SupervisedTasks

@@ -6,15 +6,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.ids import SessionId
+from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.receipts import load_receipts, possible_copies
+from node.home.trial_restore import REPLACE_COMMAND, UNTIL_REPLACED, is_restored, is_trial
 from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE
 from node.sessions import parts
-from node.sessions.backup_destinations import cache_folder
-from node.sessions.backup_receipts import load_receipts, possible_copies
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load
-from node.sessions.trial_restore import REPLACE_COMMAND, UNTIL_REPLACED, is_restored, is_trial
 from node.store.integrity import COMPACTION_REQUEST, DATA
 
 PERMANENTLY: Final = "permanently"

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from functools import cache, partial
 
 from node.home.data_directory import Home
+from node.home.trial_restore import may_erase_elsewhere
 from node.sessions.storage.offload_destination import OffloadDestination, OffloadSettings
 from node.sessions.storage.tier_marker import identify
-from node.sessions.trial_restore import may_erase_elsewhere
 from node.store.chunks.tiers import OffloadStore, TieredChunks
 
 

@@ -9,9 +9,6 @@ from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments, BackupsResult
 from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summary
-from node.backup.destinations.cache import read_cached_snapshots
-from node.backup.destinations.manage import DestinationStatus, list_destinations
-from node.backup.destinations.presence import backup_targets
 from node.backup.last_run import (
     SCRUB,
     incomplete_warning,
@@ -20,7 +17,10 @@ from node.backup.last_run import (
     load_shown_status,
 )
 from node.backup.options import effective_config
-from node.backup.storage.repository import HomeCopy
+from node.backup_destinations.cache import read_cached_snapshots
+from node.backup_destinations.manage import DestinationStatus, list_destinations
+from node.backup_destinations.presence import backup_targets
+from node.backup_destinations.repository import HomeCopy
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status

@@ -13,17 +13,17 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments
-from node.backup.destinations.cache import read_access
-from node.backup.destinations.connection import create_directory, probe_destination
-from node.backup.destinations.manage import add_destination, rename_destination, retire_destination
-from node.backup.known_destinations import connected_destinations, known_destinations, open_known
+from node.backup_destinations.cache import read_access
+from node.backup_destinations.connection import create_directory, probe_destination
+from node.backup_destinations.destination import is_bucket, location_of
+from node.backup_destinations.manage import add_destination, rename_destination, retire_destination
+from node.backup_destinations.settings import connected_destinations, known_destinations, open_known
 from node.control.client import memory_file
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit
 from node.jobs.start_at_login import disable_login_start, enable_login_start
-from node.sessions.backup_destinations import is_bucket, location_of
 from node.text.value_parsers import line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_totp
 from node.web.daemon_client import DaemonClientDep

@@ -7,13 +7,13 @@ import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.backup.destinations.cache import read_access
-from node.backup.known_destinations import remember_destination
 from node.backup.restores.add_sessions import AddedSessions, add_sessions
 from node.backup.restores.trial import replace_original, withheld_deletions
+from node.backup_destinations.cache import read_access
+from node.backup_destinations.settings import remember_destination
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.sessions.local import LocalSessions
-from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import open_typed, vault_bytes
 from node.wallet.vault import Secrets
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp_if_remote, may_be_remote

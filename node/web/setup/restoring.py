@@ -11,13 +11,13 @@ from typing import Any, Final
 
 from node.admin_log.entries import FAILED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
-from node.backup.destinations.connection import open_destination
-from node.backup.known_destinations import remember_destination
 from node.backup.restores.overview import BackupOverview, check_readable, describe_backups
 from node.backup.restores.restore import BackupRestoreResult, RestoreRequest, restore_home
 from node.backup.restores.target import check_target, open_with_own_keys
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError, open_series
+from node.backup_destinations.connection import open_destination
+from node.backup_destinations.repository import SnapshotSeries
+from node.backup_destinations.settings import remember_destination
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home

@@ -7,8 +7,8 @@ from enum import StrEnum
 from node.backup.restores.target import check_target
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
+from node.home.trial_restore import answer_trial
 from node.sessions.keys.key_export import check_export, export
-from node.sessions.trial_restore import answer_trial
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.wallet.sign_in_factors import new_totp_secret

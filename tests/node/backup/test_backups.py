@@ -14,10 +14,10 @@ import trio
 from consensus.ids import Millis
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
 from node.backup.restores.restore import OpenedSeries, restore
 from node.backup.runs.create import back_up
-from node.backup.storage.repository import HomeCopy, SnapshotSeries, select_retained
+from node.backup.source import BackupSource
+from node.backup_destinations.repository import HomeCopy, SnapshotSeries, select_retained
 from node.cli import main
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore

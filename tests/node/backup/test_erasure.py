@@ -17,10 +17,10 @@ from consensus.records import pack
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.runs import create
 from node.backup.storage.contents import rows_in
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.wakeup import wait_for_deletion
 from node.sessions.index import metadata_archive

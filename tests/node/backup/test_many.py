@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
 from node.backup.runs.create import back_up
+from node.backup.source import BackupSource
 from node.backup.storage import contents, listing
 from node.objectstore.backends import DirectoryObjectStore
 from tests.bench.largebackup import CHUNKS_EACH, grow

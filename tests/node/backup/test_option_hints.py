@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.vaults import store_vault
+from node.backup_destinations.repository import SnapshotSeries
 from node.objectstore.backends import DirectoryObjectStore
 from node.wallet.vault import seal_vault
 from tests.node.backup.machines import Machine

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3, Reply, Request, error, etag
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 

@@ -14,10 +14,10 @@ from node.backup.checks.repair import check_and_repair
 from node.backup.checks.results import CheckScope, check_summary, is_check_due, load_check
 from node.backup.last_run import DAY_MS
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
+from node.backup.source import BackupSource
+from node.backup_destinations.receipts import load_receipts
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore, store_at
-from node.sessions.backup_receipts import load_receipts
 from node.wallet.vault import seal_vault
 from pipeline.clock import wall_ms
 from tests.node.backup.machines import flip_a_bit

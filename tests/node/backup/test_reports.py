@@ -5,8 +5,8 @@ import re
 import pytest
 
 from node.backup.storage.inventory import SessionInventory
+from node.backup_destinations.receipts import load_receipts
 from node.health.check_home import records
-from node.sessions.backup_receipts import load_receipts
 from node.store import Delete
 from node.store.reading import read_only
 from node.wallet.vault import seal_vault

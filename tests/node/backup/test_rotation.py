@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from node.backup.deletions.erasure import erase_from_backups
-from node.backup.destinations.manage import add_destination
-from node.backup.destinations.presence import all_destinations, backup_targets, connected_disks
 from node.backup.runs.rotation import back_up_connected
+from node.backup_destinations.destination import FILE_NAME
+from node.backup_destinations.manage import add_destination
+from node.backup_destinations.presence import all_destinations, backup_targets, connected_disks
 from node.health.check_home import check_backup
 from node.health.status import protection_status
 from node.home import disks
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.backup_destinations import FILE_NAME
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, listed, swap
 

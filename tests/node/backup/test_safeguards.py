@@ -3,8 +3,8 @@
 import pytest
 
 from node.backup.restores.target import prepare_target
+from node.backup_destinations.receipts import load_receipts
 from node.health.check_home import check_backup, records, records_and_redo_log
-from node.sessions.backup_receipts import load_receipts
 from node.sessions.deletions.queries import DUE
 from node.store import Put
 from tests.node.alerts.stored_rows import commit

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.backup.destinations.passphrase import replace_passphrase
+from node.backup.passphrase import replace_passphrase
 from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
 from node.health.status import protection_status

@@ -1,7 +1,7 @@
 """What someone with the keys can find in a data directory and at a backup destination."""
 
 from node.backup.storage.contents import FILE, RECORD, rows_in
-from node.backup.storage.repository import SnapshotSeries
+from node.backup_destinations.repository import SnapshotSeries
 from node.sessions import parts
 from node.store.index import KIND
 from node.store.index_entry import LABEL, derive_key

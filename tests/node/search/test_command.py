@@ -12,7 +12,7 @@ import trio
 
 from consensus.encoding import decode, encode
 from consensus.ids import SessionId
-from node.backup.paths import BackupSource
+from node.backup.source import BackupSource
 from node.cli import main
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames

@@ -3,9 +3,9 @@
 from pathlib import Path
 
 from consensus.ids import Millis, SessionId
+from node.backup_destinations.receipts import BackupReceipt, save_receipt
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.sessions.backup_receipts import BackupReceipt, save_receipt
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing

@@ -11,7 +11,7 @@ import pytest
 
 from consensus.signing import KeyPair
 from node.admin_log.files import LogFiles
-from node.backup.known_destinations import connected_destinations
+from node.backup_destinations.settings import connected_destinations
 from node.home.disks import mounted_disks
 from node.home.settings import SETTINGS
 from node.joining.founding import FoundingRequest, create_network

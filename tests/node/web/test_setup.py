@@ -16,9 +16,9 @@ import trio
 from node.cli import main
 from node.exits import UnavailableError
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.sessions.keys.key_export import import_export
 from node.sessions.keys.key_restore_test import load_key_test
-from node.sessions.trial_restore import is_trial
 from node.wallet.new_home import create_home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.wallet.vault import Secrets, seal_vault

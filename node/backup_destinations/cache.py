@@ -25,15 +25,15 @@ from blake3 import blake3
 
 from consensus.ids import SessionId
 from consensus.records import pack, unpack
-from node.backup.paths import BackupPaths
+from node.backup.source import BackupPaths
 from node.backup.storage.inventory import fetch_piece
-from node.backup.storage.repository import OVERHEAD, HomeCopy, SnapshotSeries
+from node.backup_destinations.destination import FILE_NAME, Destination, cache_folder, location_of, unlisted_destination
+from node.backup_destinations.receipts import load_receipt
+from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
 from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import FILE_NAME, Destination, cache_folder, location_of, unlisted_destination
-from node.sessions.backup_receipts import load_receipt
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
 

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable
 
-from node.backup.destinations.cache import mark_old_passphrase
-from node.backup.known_destinations import KnownDestination, known_destinations, open_known
-from node.backup.storage.repository import SnapshotSeries
 from node.backup.storage.vaults import store_vault
+from node.backup_destinations.cache import mark_old_passphrase
+from node.backup_destinations.repository import SnapshotSeries
+from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
+from node.home.trial_restore import is_trial
 from node.sessions.keys.key_calls import PassphraseChange
-from node.sessions.trial_restore import is_trial
 from node.wallet.passphrases import vault_bytes
 from node.wallet.rotation import change_passphrase
 from node.wallet.tpm import seal_and_verify

@@ -23,7 +23,7 @@ _DECLARED: Final = "trial"
 
 
 def is_restored(backup_state: Path) -> bool:
-    """Return whether the directory has sessions from a backup (node/backup/destinations/cache)."""
+    """Return whether the directory has sessions from a backup (node/backup_destinations/cache)."""
     return os.path.exists(backup_state / "written-restored")
 
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.backup.destinations.absence import AbsentDisk, absent_disks
-from node.backup.destinations.cache import AccessOptions, read_access, save_access
-from node.backup.destinations.connection import open_destination
-from node.backup.destinations.presence import all_destinations, backup_targets, find_disks, is_unused, key_at
+from node.backup_destinations.cache import AccessOptions, read_access, save_access
+from node.backup_destinations.connection import open_destination
+from node.backup_destinations.destination import Destination, location_of, new_destination
+from node.backup_destinations.presence import all_destinations, backup_targets, find_disks, is_unused, key_at
+from node.backup_destinations.receipts import load_receipt
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import Destination, location_of, new_destination
-from node.sessions.backup_receipts import load_receipt
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """The list of backup destinations, with their names and where each was seen. Reading it needs no keys.
 
-A destination is recognised by its marker (node/backup/destinations/destination), because disks share and change mount
+A destination is recognised by its marker (node/backup_destinations/marker), because disks share and change mount
 points. Its receipt, cache and results are stored under its key, which never changes. Writers hold the backup lock.
 """
 

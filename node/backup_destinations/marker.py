@@ -8,25 +8,25 @@ from pathlib import Path
 from typing import Final
 
 from node.backup.destinations.absence import replacement_advice
-from node.backup.destinations.cache import DestinationCache
-from node.backup.destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
-from node.backup.paths import BackupPaths
 from node.backup.receipts import drop_results, limit_receipt
-from node.backup.storage.repository import ObjectChangedError, SnapshotSeries, read_sealed
-from node.exits import UnavailableError
-from node.files.failures import reporting_failure
-from node.files.state_file import DamagedFileError
-from node.home import disks
-from node.objectstore.backends import DirectoryObjectStore, ObjectStore
-from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
-from node.sessions.backup_destinations import (
+from node.backup.source import BackupPaths
+from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.destination import (
     Destination,
     is_bucket,
     new_destination,
     save_destinations,
     with_destination,
 )
-from node.sessions.backup_receipts import load_receipt, save_receipt
+from node.backup_destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
+from node.backup_destinations.receipts import load_receipt, save_receipt
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
+from node.exits import UnavailableError
+from node.files.failures import reporting_failure
+from node.files.state_file import DamagedFileError
+from node.home import disks
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 

@@ -15,9 +15,9 @@ from typing import Final
 
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
+from node.backup_destinations.destination import Destination, load_destinations, unlisted_destination
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.sessions.backup_destinations import Destination, load_destinations, unlisted_destination
 from node.sessions.id_prefix import name_sessions
 from node.text.console import format_count
 from pipeline import durable
@@ -33,7 +33,7 @@ class BackupReceipt:
     """The sessions at one destination."""
 
     key: str
-    """The destination's key (node/sessions/backup_destinations)."""
+    """The destination's key (node/backup_destinations/destination)."""
     made: Millis
     """The time of its newest snapshot."""
     append_only: bool = False

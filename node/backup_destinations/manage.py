@@ -6,20 +6,20 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from node.backup.destinations.absence import absent_disks, refuse_empty_mount_point, replacement_advice
-from node.backup.destinations.cache import has_old_passphrase, read_access
-from node.backup.destinations.presence import all_destinations, connected_disks, key_at, tag_digest
-from node.backup.known_destinations import known_destinations, remember_destination, settings_for, suggest_name
 from node.backup.last_run import BackupAccount, load_backup_status, load_failed_checks, save_backup_status
-from node.backup.local_lock import backup_lock
-from node.backup.paths import BackupPaths
 from node.backup.receipts import drop_results
+from node.backup.source import BackupPaths
+from node.backup_destinations.cache import has_old_passphrase, read_access
+from node.backup_destinations.destination import Destination, new_destination, save_destinations, with_destination
+from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.presence import all_destinations, connected_disks, key_at, tag_digest
+from node.backup_destinations.receipts import BackupReceipt, load_receipts, possible_copies
+from node.backup_destinations.settings import known_destinations, remember_destination, settings_for, suggest_name
 from node.exits import ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
 from node.objectstore.backends import ObjectStore
-from node.sessions.backup_destinations import Destination, new_destination, save_destinations, with_destination
-from node.sessions.backup_receipts import BackupReceipt, load_receipts, possible_copies
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in

@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Final
 
 from node.backup.last_run import load_backup_status
-from node.home import disks
-from node.sessions.backup_destinations import (
+from node.backup_destinations.destination import (
     Destination,
     load_destinations,
     location_of,
     new_destination,
 )
-from node.sessions.backup_receipts import load_receipts
+from node.backup_destinations.receipts import load_receipts
+from node.home import disks
 
 _OF_A_BACKUP: Final = re.compile(r"(destination-)?[0-9a-f]{32}")
 """A marker, or the directory of a series of snapshots."""
