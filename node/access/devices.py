@@ -19,7 +19,9 @@ from node.exits import NotFoundError, UnavailableError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.sharing.links.link import DeviceLink
+from node.text.console import shell_word
 from node.text.value_parsers import line
 from node.tor.onion import SUFFIX, onion_of
 from pipeline import durable
@@ -145,6 +147,17 @@ ACCESS_RECORD: Final[StateFile[AccessRecord]] = StateFile(
     "no device can sign in",
     "restore it from a backup, or run `rm {file}` and `lucid-node access off`, and set up access again",
 )
+
+
+def _find_lost_record(home: Home) -> Iterator[str]:
+    if not home.access.exists() and os.listdir(home.access_confirmed):
+        yield (
+            f"{home.access} is missing, so the address and the devices of unattended access are lost: "
+            f"copy it from a restored backup, or accept that with `rm -r {shell_word(home.access_confirmed)}`"
+        )
+
+
+LOST_ACCESS_RECORD: Final = LossCheck(_find_lost_record)
 
 
 class AccessEditor:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from consensus.ids import NO_NETWORK
 from consensus.signing import KeyPair, verify
 from node.admin_log.entries import START_HASH, AdminEntry, decode_entry
+from node.files.state_file import PermanentFile
 from node.text.console import shell_word
 
 _SEGMENT: Final = re.compile(r"[0-9]{12,}\.jsonl")
@@ -125,3 +126,11 @@ class LogFiles:
 def _complete_lines(segment: Path) -> list[bytes]:
     """Return a segment's lines. What follows the last line feed is still being written, or was torn by a crash."""
     return segment.read_bytes().split(b"\n")[:-1]
+
+
+def _first_hash(folder: Path) -> bytes | None:
+    entry = decode_entry(next(LogFiles(folder).lines(), b""))
+    return None if entry is None else entry["hash"].encode(errors="replace")
+
+
+PERMANENT_LOG: Final = PermanentFile("admin-log", "the earlier actions are not on record", _first_hash)

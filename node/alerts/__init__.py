@@ -174,4 +174,6 @@ def _parse(data: bytes) -> tuple[Alert, Millis, tuple[str, ...]]:
     return alert, Millis(int(record["told"])), tuple(map(str, record["taken"]))
 
 
-ALERT: Final = StateFile("alerts/kept/[0-9]*", _parse, OnDamage.IGNORE, "one alert is neither shown nor sent")
+ALERT: Final = StateFile(
+    "alerts/kept/[0-9]*", _parse, OnDamage.IGNORE, "one alert is neither shown nor sent", is_transient=True
+)

@@ -1,9 +1,9 @@
 """The parts of a data directory that a backup uses."""
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.files.state_file import FileChecks
 from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.parts import NOT_IN_SNAPSHOTS
@@ -29,15 +29,6 @@ class BackupPaths:
 
 
 @dataclass(frozen=True, slots=True)
-class FileChecks:
-    """Checks of the small files in a data directory. The caller supplies them, because they know every feature."""
-
-    damaged: Callable[[Path], Iterable[Path]] = lambda _root: ()
-    lost: Callable[[Path], Iterable[str]] = lambda _root: ()
-    """Describes the files that are gone although Lucid has not removed them."""
-
-
-@dataclass(frozen=True, slots=True)
 class BackupSource:
     """The data that a backup copies, and with which a restore test compares its snapshot."""
 
@@ -53,7 +44,7 @@ class BackupSource:
     """
     needs_recordings: bool = False
     """Whether a backup without the recordings is a fault: no network has them, and the owner has not opted out."""
-    checks: FileChecks = FileChecks()
+    checks: FileChecks = field(default_factory=FileChecks)
 
     @classmethod
     def of(cls, home: Home, checks: FileChecks | None = None) -> "BackupSource":

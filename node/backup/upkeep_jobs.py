@@ -12,12 +12,13 @@ from node.backup.deletions.erasure import erase_from_backups
 from node.backup.destinations.absence import withdraw_wiped
 from node.backup.options import options_from_config
 from node.backup.runs.rotation import back_up_connected
-from node.backup.source import BackupPaths, BackupSource, FileChecks
+from node.backup.source import BackupPaths, BackupSource
 from node.backup.storage.workers import ProgressCallback
 from node.backup_destinations.local_lock import BackupRunningError
 from node.backup_destinations.presence import backup_targets
 from node.backup_destinations.settings import connected_destinations, open_known
 from node.exits import CommandError
+from node.files.state_file import FileChecks
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.upkeep.schedule import UpkeepJob, UpkeepOutcome

@@ -5,7 +5,7 @@ names it, because node/health/state_catalog.py lists every declaration.
 """
 
 import os
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 from fnmatch import fnmatchcase
@@ -63,6 +63,17 @@ class DamageScan:
 
 
 @dataclass(frozen=True, slots=True)
+class PermanentFile:
+    """The declaration of a file that Lucid never removes but creates when it is absent, which would hide its loss."""
+
+    name: str
+    effect: str
+    """The consequence for the user, which follows "FILE is missing or was replaced, so"."""
+    identify: Callable[[Path], bytes | None] = lambda path: b"" if path.exists() else None
+    """Returns what never changes about the file, or None if it is absent. Raises OSError."""
+
+
+@dataclass(frozen=True, slots=True)
 class StateFile(Generic[Content_co]):
     """The declaration of one kind of state file."""
 
@@ -77,6 +88,8 @@ class StateFile(Generic[Content_co]):
     """The error for content that the parser rejects."""
     bytes_max: int | None = None
     """How much is read at most. For files that root reads, and that their owner could make endless."""
+    is_transient: bool = False
+    """Whether it expires or is written again, so that nobody needs an earlier copy."""
 
     def read(self, file: Path) -> Content_co | None:
         """Return a file's content, or None if it is absent. Damage raises DamagedFileError only with REFUSE."""
@@ -156,3 +169,12 @@ class StateFile(Generic[Content_co]):
 
     def _remedy(self, file: Path) -> str:
         return self.remedy.format(file=shell_word(file))
+
+
+@dataclass(frozen=True, slots=True)
+class FileChecks:
+    """Checks of the small files in a data directory. The caller supplies them, because they know every feature."""
+
+    damaged: Callable[[Path], Iterable[Path]] = lambda _root: ()
+    lost: Callable[[Path], Iterable[str]] = lambda _root: ()
+    """Describes the files that are gone although Lucid has not removed them."""

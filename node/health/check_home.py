@@ -82,14 +82,14 @@ def check_state_files(home: Home, scan: DamageScan | None = None) -> Iterator[Fi
         if others := len(messages[NAMED_FILES:]):
             files = format_count(others, "more file is", "more files are")
             messages[NAMED_FILES:] = [f"{files} damaged in {home.path / kind.pattern}: check the disk with `dmesg`"]
-        for message in messages:
-            if kind.on_damage is OnDamage.REBUILD:
-                yield Finding("file.rebuildable", message)
-            elif kind.on_damage is OnDamage.IGNORE:
-                yield Finding("file.unusable", message)
-            else:
-                yield Finding("file.damaged", message, stops=True)
-    yield from find_missing_files(home)
+        yield from (_damage_finding(kind.on_damage, message) for message in messages)
+    yield from (_damage_finding(on_damage, message) for on_damage, message in find_missing_files(home))
+
+
+def _damage_finding(on_damage: OnDamage, message: str) -> Finding:
+    if on_damage is OnDamage.REFUSE:
+        return Finding("file.damaged", message, stops=True)
+    return Finding("file.rebuildable" if on_damage is OnDamage.REBUILD else "file.unusable", message)
 
 
 def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]:

@@ -5,16 +5,19 @@ import os
 import stat
 import threading
 from argparse import ArgumentTypeError
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.files.state_file import OnDamage
 from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.home.settings import SETTINGS, Config, check_onion_services, validate
 from node.home.settings_text import set_values, template
 from node.text import value_parsers
+from node.text.console import shell_word
 from pipeline import durable
 
 _WRITING: Final = threading.Lock()
@@ -125,3 +128,16 @@ def _read(home: Home, version: str | None = None) -> bytes:
 
 def _digest(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
+
+
+def _find_lost_settings(home: Home) -> Iterator[str]:
+    from node.store.chunks.files import file_size
+
+    if home.vault.exists() and home.version.exists() and not file_size(home.settings):
+        yield (
+            f"{home.settings} is missing or empty, so all settings have their defaults, including backups and alerts: "
+            f"restore it, or accept that with `echo '# defaults' > {shell_word(home.settings)}`"
+        )
+
+
+LOST_SETTINGS: Final = LossCheck(_find_lost_settings, as_damage=OnDamage.IGNORE)

@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -14,9 +15,11 @@ from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.state_file import DamagedConfigurationError, OnDamage, StateFile
 from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.home.settings import AUTO
 from node.network_spec import network_file
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
+from node.text.console import shell_word
 from node.text.value_parsers import decode_text
 from pipeline import durable
 from pipeline.clock import wall_ms
@@ -65,6 +68,17 @@ NEXT_NETWORK: Final = StateFile(
     NETWORK.remedy,
     DamagedConfigurationError,
 )
+
+
+def _find_lost_network(home: Home) -> Iterator[str]:
+    from node.store.reading import has_store  # loads LMDB
+
+    if not home.next_network.exists() and not home.network.exists() and has_store(home.chain):
+        remedy = NETWORK.remedy.format(file=shell_word(home.network))
+        yield f"{home.network} is missing, so {NETWORK.effect}: {remedy}"
+
+
+LOST_NETWORK: Final = LossCheck(_find_lost_network, as_damage=OnDamage.REFUSE)
 
 
 def read_next_network(home: Home) -> network_file.NetworkTerms | None:

@@ -29,6 +29,7 @@ from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.control.client import ask
 from node.exits import UnavailableError, UsageError
+from node.files.state_file import PermanentFile
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint, plain_path
@@ -204,12 +205,21 @@ def _parse_onion_keys(data: bytes) -> OnionKeys:
     return OnionKeys(data) if len(data) == SEED_BYTES else unpack(OnionKeys, data)
 
 
+def _seed_if_present(file: Path) -> bytes | None:
+    return file.read_bytes() if file.exists() else None
+
+
 _NEW_ADDRESS: Final = "copy it from a restored backup, or run `rm {file}` to generate a new onion address"
 ONION_KEYS: Final = StateFile(
     "onion", _parse_onion_keys, OnDamage.REFUSE, "this node has no address", _NEW_ADDRESS, DamagedConfigurationError
 )
 ONION_SEED: Final = StateFile(
     "*.onion", _parse_seed, OnDamage.REFUSE, "its onion service cannot start", _NEW_ADDRESS, DamagedConfigurationError
+)
+PERMANENT_ONIONS: Final = (
+    PermanentFile("onion", "this node gets a new address"),  # its keys rotate
+    PermanentFile("rpc.onion", "the JSON-RPC server loses its onion address", _seed_if_present),
+    PermanentFile("web.onion", "the web UI loses its onion address", _seed_if_present),
 )
 
 

@@ -32,7 +32,7 @@ from consensus.ids import NO_NETWORK, Network
 from consensus.records import pack, unpack
 from consensus.signing import EraKeys, KeyPair, domain
 from node.exits import UnavailableError
-from node.files.state_file import OnDamage, StateFile
+from node.files.state_file import OnDamage, PermanentFile, StateFile
 from node.wallet.vault import DrawnKeys, EraSecrets
 from pipeline import durable
 from pipeline.sealing.seal import expand, extract
@@ -59,6 +59,7 @@ VOTING_KEYS: Final = StateFile(
     "this node cannot use its voting keys",
     "unless the vault is that of another identity, run `rm {file}`, and the node will register again",
 )
+PERMANENT_VOTING_KEYS: Final = PermanentFile("eras/seed", "this node gets new voting keys, which no key export holds")
 
 
 class EraKeyFiles:

@@ -312,7 +312,9 @@ def _parse_node_id(data: bytes) -> NodeId:
     return NodeId(node)
 
 
-NODE_ID: Final = StateFile("node-id", _parse_node_id, OnDamage.IGNORE, "this node's ID is known only from its vault")
+NODE_ID: Final = StateFile(
+    "node-id", _parse_node_id, OnDamage.IGNORE, "this node's ID is known only from its vault", is_transient=True
+)
 
 
 def public_node_id(home: Home) -> NodeId | None:

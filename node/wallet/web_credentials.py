@@ -1,12 +1,14 @@
 """The files of the web UI's credentials (node/web/accounts.py). A damaged one admits nobody, and affects no other."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, TypedDict
 
 from node.control.schema import json_as
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.text.console import shell_word
 
 TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
@@ -62,7 +64,9 @@ WEB_CREDENTIALS: Final = {
         "this account cannot sign in",
         "run `rm {file}`, and add the account again",
     ),
-    "links": StateFile("web/links/*", _with_fields("role", "until"), OnDamage.IGNORE, "one sign-in link is refused"),
+    "links": StateFile(
+        "web/links/*", _with_fields("role", "until"), OnDamage.IGNORE, "one sign-in link is refused", is_transient=True
+    ),
     "local": StateFile(
         "web/local/account",
         _with_fields("name"),
@@ -73,7 +77,9 @@ WEB_CREDENTIALS: Final = {
     "local.copy": StateFile(
         "web/local.copy/account", _with_fields("name"), OnDamage.REBUILD, "the launcher's account is noted only once"
     ),
-    "logins": StateFile("web/logins/*", _parse_login, OnDamage.IGNORE, "one browser must sign in again"),
+    "logins": StateFile(
+        "web/logins/*", _parse_login, OnDamage.IGNORE, "one browser must sign in again", is_transient=True
+    ),
     "proofs": StateFile(
         "web/proofs/*", _with_fields("session", "until"), OnDamage.IGNORE, "one link to a proof is refused"
     ),
@@ -103,3 +109,14 @@ def launcher_account(folder: Path) -> str | None:
                 )
             return note["name"]
     return None
+
+
+def _find_lost_account(home: Home) -> Iterator[str]:
+    try:
+        launcher_account(home.web)
+    except DamagedFileError as error:
+        if error.__cause__ is None:  # otherwise the file exists, and its own check names it
+            yield str(error)
+
+
+LOST_LAUNCHER_ACCOUNT: Final = LossCheck(_find_lost_account)

@@ -7,7 +7,8 @@ Every signature is verified before it is stored. The payments themselves are ver
 batches are deleted.
 """
 
-from collections.abc import Awaitable, Callable, Collection
+import os
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
@@ -21,6 +22,8 @@ from consensus.records import pack
 from consensus.signing import digest
 from node.exits import CheckFailedError, explain_os_errors
 from node.files.state_file import OnDamage, StateFile
+from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import (
     NEEDED,
@@ -31,6 +34,7 @@ from node.payouts.batches.batch import (
     read_batch,
     transactions,
 )
+from node.text.console import shell_word
 from node.tron.transactions import EXPIRES_MS_MAX
 from pipeline import durable
 
@@ -221,3 +225,14 @@ class BatchInbox:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
                 durable.replace(path, pack(whole))
         return WaitingBatch(path, whole, whole != ours)
+
+
+def _find_lost_batches(home: Home) -> Iterator[str]:
+    if home.signed_batches.exists() and not os.listdir(home.signed_batches):  # the newest batch is always kept
+        yield (
+            f"the batches are missing from {home.signed_batches}, so {SIGNED_BATCH.effect}: sign nothing until a day "
+            f"after your last signature, and then run `rm -d {shell_word(home.signed_batches)}`"
+        )
+
+
+LOST_SIGNED_BATCHES: Final = LossCheck(_find_lost_batches, is_restorable=False)

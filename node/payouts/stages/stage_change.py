@@ -17,6 +17,8 @@ from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.exits import explain_os_errors
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
 from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stage_of, stages_of
 from pipeline import durable
 
@@ -44,6 +46,14 @@ APPLIED_STAGES: Final = StateFile(
     "this node cannot tell whether former routers could still pay",
     "run `rm {file}`, and restart the node",
 )
+
+
+def _find_lost_stages(home: Home) -> Iterator[str]:
+    if (home.payrolls / OUTDATED).exists() and not (home.payrolls / APPLIED).exists():
+        yield f"{home.payrolls / APPLIED} is missing, so {APPLIED_STAGES.effect}: restart the node"
+
+
+LOST_APPLIED_STAGES: Final = LossCheck(_find_lost_stages, is_restorable=False)
 
 
 def read_applied(folder: Path) -> AppliedStages:

@@ -1,0 +1,23 @@
+"""What the loss of the records of backups means."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
+from node.backup_destinations.destination import DESTINATION_IDS
+from node.backup_destinations.receipts import load_receipts
+from node.home.data_directory import Home
+from node.home.loss_check import LossCheck
+
+
+def _find_lost_state(home: Home) -> Iterator[str]:
+    """A restored data directory has a receipt too, but has written no snapshot."""
+    receipts = load_receipts(home.backups)
+    if receipts and any(home.backups.glob("written-[0-9a-f]*")):
+        command = backup_command("", load_backup_status(home.backups).place or receipts[0].title)
+        for kind in (BACKUP_STATUS, DESTINATION_IDS):
+            if not (file := home.path / kind.pattern).exists():
+                yield f"{file} is missing, so {kind.effect}: run {command}"
+
+
+LOST_BACKUP_STATE: Final = LossCheck(_find_lost_state, is_restorable=False)
