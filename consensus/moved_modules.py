@@ -125,6 +125,7 @@ node.control -> node.updates: judging=health_check
 node.daemon -> node.daemon: standalone_status=standalone
 node.daemon -> node.daemon.features: chain_features contacts_feature=network_features local_features network_features
     payout_features payout_request_feature=payout_features search_feature=local_features session_features
+node.daemon -> node.health: upkeep_jobs=upkeep_catalog
 node.health -> node.health: check_sessions=monitor
 node.hosting -> node.sharing: agreements=reconnect_grants invitation messages=protocol passage=tunnel
     receipts=view_receipts reentry=reconnect
@@ -171,7 +172,7 @@ node.payroll -> node.payouts.multisig: founding=setup treasury
 node.payroll -> node.payouts.payrolls: closing=period_close month=payroll
 node.sandbox -> node.testbed.sandbox: __main__ blocks events faults=server fronts ledger parameters process
     running=process server tvm wallet_api wire
-node.search -> node.search: audit_entries=indexer screen_entries=indexer
+node.search -> node.search: audit_entries=indexer scheduler=index_switch screen_entries=indexer
 node.sessions -> node.backup_destinations: backup_destinations=destination backup_receipts=receipts
 node.sessions -> node.home: trial_restore
 node.sessions -> node.sessions: desk=open_home naming=id_prefix
@@ -225,6 +226,7 @@ node.tron -> node.tor: tor_forwarder=http
 node.tron -> node.tron: answers=responses asking=worker_client sending=outbox service=worker
 node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection event_reader pacing quorum receipts
     requirements scan_progress
+node.upkeep -> node.upkeep: triggers=declaration
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth

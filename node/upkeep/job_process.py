@@ -25,7 +25,7 @@ async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, prog
         reading, writing = os.pipe()
         output = stack.enter_context(closing(trio.lowlevel.FdStream(reading)))
         childs_end = stack.enter_context(os.fdopen(writing, "wb"))
-        command = python_command("node.daemon.upkeep_jobs", home.path, job, *keys)
+        command = python_command("node.health.upkeep_catalog", home.path, job, *keys)
         async with child(command, pass_fds=keys, stdout=writing, stderr=2) as running:
             childs_end.close()
             rest = b""

@@ -26,11 +26,11 @@ from node.runtime.log import EventLog
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.text.console import span
 from node.transport.setup import open_exit_socks
+from node.upkeep.declaration import INDEX_OFF, read_triggers
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
 from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
 from node.upkeep.state import SessionCounts, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
-from node.upkeep.triggers import INDEX_OFF, read_triggers
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms

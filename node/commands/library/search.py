@@ -127,7 +127,7 @@ def _status_lines(status: SearchIndexStatus, *, always: bool) -> Iterator[str]:
 
 
 def _switch(home: Home, console: Console, *, enabled: bool) -> int:
-    from node.search.scheduler import switch_index
+    from node.search.index_switch import switch_index
 
     languages = home.config().search_languages
     switch_index(home, enabled=enabled)

@@ -11,7 +11,7 @@ from node.control.server import ControlServer
 from node.jobs.api import JobApi
 from node.runtime.supervisor import SupervisedTasks
 from node.search.api import SearchApi
-from node.search.scheduler import register_index_switch
+from node.search.index_switch import register_index_switch
 from node.sessions.export.playback_api import PlaybackKeyApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations

@@ -56,7 +56,7 @@ def test_scheduled_backup_keeps_the_good_snapshot(machine, good, disk):
     machine.home.write_settings({"backup_to": str(disk)})
     halve(machine.home.access)
     with offer_keys(machine.secrets) as keys:
-        command = python_command("node.daemon.upkeep_jobs", machine.path, "backup", keys)
+        command = python_command("node.health.upkeep_catalog", machine.path, "backup", keys)
         subprocess.run(command, pass_fds=(keys,), check=True)
     assert str(machine.home.access) in load_backup_status(machine.home.backups).trouble
     assert good in machine.snapshots()

@@ -5,14 +5,14 @@ from contextlib import closing
 
 from consensus.ids import Millis
 from node.backup.checks.due import find_destinations
-from node.daemon.upkeep_jobs import JOBS, JobContext
 from node.exits import CommandError
+from node.health.upkeep_catalog import JOBS, JobContext
 from node.home.data_directory import Home
 from node.runtime import entrypoint
+from node.upkeep.declaration import read_triggers
 from node.upkeep.hosting import HostLock
 from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
 from node.upkeep.state import forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
-from node.upkeep.triggers import read_triggers
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 

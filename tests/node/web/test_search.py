@@ -15,8 +15,8 @@ from node.home.data_directory import Home
 from node.search.api import SearchApi
 from node.search.calls import SearchResults
 from node.search.index_files import SearchIndexFiles
+from node.search.index_switch import register_index_switch
 from node.search.indexer import SearchIndexer
-from node.search.scheduler import register_index_switch
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.wallet.passphrases import unlock

@@ -1,6 +1,6 @@
 """The jobs of upkeep as plain functions, and the child process that runs one. It reads the keys from FD:
 
-    python -P -m node.daemon.upkeep_jobs HOME JOB [FD]
+    python -P -m node.health.upkeep_catalog HOME JOB [FD]
 
 Each job imports its feature itself, so that a process loads only what it runs.
 """
