@@ -193,8 +193,8 @@ node.sessions.onchain -> node.sessions.onchain: committing=commitments vouching=
 node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed
 node.sharing -> node.commands.desktop: terminal=share_terminal
 node.sharing -> node.sharing.clipboards: clipboard portal_clipboard wayland_clipboard x11_clipboard
-node.sharing -> node.sharing.connections: admission broadcast chat confirmations deliveries entrance grants=guest_rights
-    guest_messages guests pacing
+node.sharing -> node.sharing.connections: admission=entrance broadcast chat confirmations deliveries entrance
+    grants=guest_rights guest_messages guests pacing
 node.sharing -> node.sharing.files: file_transfer filenames folder_archive folder_uploads shared_folder transfer_storage
 node.sharing -> node.sharing.guest: guest_files link_guest rdp_guest viewer visit_file
 node.sharing -> node.sharing.host: desktop host_commands owner_view portal_consent rdp_host takeover
@@ -206,9 +206,13 @@ node.sharing -> node.sharing.policies: policy policy_file policy_hours policy_li
 node.sharing -> node.virtual_desktops: resizing virtual_desktop=desktop
 node.sharing -> pipeline.proofs: permissions=rights
 node.sharing.application -> node.virtual_desktops.application: command layout notice runs supervision
+node.sharing.connections -> node.sharing.connections: admission=entrance
+node.sharing.guest -> node.sharing.guest: sign_in=link_guest standing_access=connect
+node.sharing.host -> node.sharing.host: command_log=host_commands
 node.sharing.host -> node.virtual_desktops: resizing virtual_desktop=desktop
 node.sharing.indicator -> node.virtual_desktops: canvas
-node.sharing.sandbox -> node.virtual_desktops.sandbox: abstract_sockets bubblewrap guest_folders system_files
+node.sharing.links -> node.sharing.links: link_files=gateway
+node.sharing.sandbox -> node.virtual_desktops.sandbox: abstract_sockets bubblewrap guest_folders system_files=bubblewrap
 node.sharing.workspace -> node.virtual_desktops: restarts
 node.sharing.workspace -> node.virtual_desktops.workspace: root_window session_script
 node.store -> node.store: damage=integrity moving=migrate patience=disk_full successor=compaction

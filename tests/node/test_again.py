@@ -12,7 +12,7 @@ from consensus.signing import KeyPair
 from node.commands.desktop import connect
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.home.data_directory import Home
-from node.sharing.guest.standing_access import redeem_grant
+from node.sharing.guest.connect import redeem_grant
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
 from pipeline.clock import wall_ms

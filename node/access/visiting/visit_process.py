@@ -41,10 +41,9 @@ with permanent_imports():
     from node.sessions.local import LocalSessions
     from node.sessions.recording.disk_space import NoRecordingSpaceError
     from node.sessions.recording.recorder import Recorder
-    from node.sharing.host.command_log import log_host_command
     from node.sharing.host.desktop import SharedDesktop
     from node.sharing.host.device_visit import DeviceVisit
-    from node.sharing.host.host_commands import HostCommand, HostCommandHandler
+    from node.sharing.host.host_commands import HostCommand, HostCommandHandler, log_host_command
     from node.sharing.host.observer import ShareObserver
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share

@@ -19,8 +19,7 @@ from node.sessions.recording.recorder import Recorder
 from node.sharing.connections.guest_list import GuestState, ListedGuest
 from node.sharing.connections.guest_rights import Grants
 from node.sharing.connections.guests import LinkGuest
-from node.sharing.host.command_log import log_host_command
-from node.sharing.host.host_commands import REFUSED, HostCommand, HostCommandHandler, parse_command
+from node.sharing.host.host_commands import REFUSED, HostCommand, HostCommandHandler, log_host_command, parse_command
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
 from node.text.console import Console, clock, format_time, is_in_background, size
 from node.tor.reachability import AddressState, Reachability

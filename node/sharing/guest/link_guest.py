@@ -12,6 +12,7 @@ from trio_websocket import HandshakeError
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError
+from node.net.http import NoHttp, send_request
 from node.net.nursery import bare_nursery
 from node.net.websockets import wrap_client_stream
 from node.sharing.calls import ConsentArguments
@@ -19,8 +20,9 @@ from node.sharing.guest.silence import SilenceLimit, WatchedStream
 from node.sharing.guest.viewer import Visit
 from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
-from node.sharing.links.link import PORT, Link
+from node.sharing.links.link import ACCESS_PATH, PORT, DeviceLink, Link
 from node.sharing.links.link_handshake import GuestHandshake, LinkedDesktop
+from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX, read_ticket, signed_request
 from node.sharing.links.websocket_stream import WebSocketStream
 from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.tor.onion import BadOnionError, parse_onion
@@ -34,6 +36,7 @@ HANDSHAKE_S: Final = 60.0
 UNUSED_S: Final = 30.0
 """Well within the time for which a desktop waits for HELLO."""
 ADVICE: Final = "Check that it is still being shared, and that `share` has reported the link as reachable."
+_SIGN_IN_ADVICE: Final = "check that it is on, that `lucid-node access` there shows this address, and any client key"
 
 
 class _BrokenHandshakeError(UnavailableError):
@@ -82,6 +85,27 @@ async def open_temporary_circuit(
         raise UnavailableError(str(error)) from error
     async with _open_socket(dial, host, "", silence.seconds) as socket:
         yield socket
+
+
+async def sign_in(
+    link: DeviceLink, identity: KeyPair, dial: Callable[[], Awaitable[trio.SocketStream]]
+) -> tuple[Link, str]:
+    """Sign in to a machine with unattended access, with this node's key as the second factor.
+
+    Return the link to a new visit, and this device's name. Raises UnavailableError, or CheckFailedError.
+    """
+    request = signed_request(link, identity)
+    try:
+        async with await dial() as stream:
+            with trio.fail_after(HANDSHAKE_S):
+                status, body = await send_request(stream, link.address, ACCESS_PATH, request, SIGN_IN_BYTES_MAX)
+        if status == 403:
+            raise CheckFailedError(str(json.loads(body)["error"]))
+        return read_ticket(link.address, body)
+    except DialFailedError as error:
+        raise UnavailableError(f"the machine is unreachable ({error}): {_SIGN_IN_ADVICE}") from error
+    except (NoHttp, ValueError, TypeError, KeyError, trio.BrokenResourceError, trio.TooSlowError) as error:
+        raise UnavailableError("the machine did not complete the sign-in: try again") from error
 
 
 class LinkConnector:

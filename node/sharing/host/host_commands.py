@@ -4,10 +4,15 @@ terminal ── `parse_command` ────────────────
 web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
 """
 
+import threading
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
+from node.admin_log import entries
+from node.admin_log.details import loggable
+from node.admin_log.writer import AdminLog
 from node.exits import CheckFailedError, UsageError
+from node.home.data_directory import Home
 from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import DESK_VERBS, DeskArguments, DeskResult, DesktopRow, ListedGuestRow
 from node.sharing.connections.confirmations import Confirmations
@@ -100,6 +105,15 @@ def command_from_args(args: DeskArguments) -> HostCommand:
         level=Level(levels[0]) if levels else None,
         only=args.get("only", False),
     )
+
+
+def log_host_command(home: Home, actor: str, session: bytes, order: HostCommand, has_succeeded: bool) -> None:
+    """Log what the owner of a shared desktop typed or clicked. A thread does it, so a revocation never has to wait."""
+    days = order.days if order.do == "again" else None
+    details = loggable(order._asdict() | {"session": session, "rights": [*order.rights], "days": days})
+    outcome = entries.SUCCEEDED if has_succeeded else entries.REFUSED
+    event = entries.AdminEvent(actor, "command", f"desk {order.do}", outcome, details)
+    threading.Thread(target=AdminLog(home.admin_log).try_append, args=(event,)).start()
 
 
 class HostCommandHandler:

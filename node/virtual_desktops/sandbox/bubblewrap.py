@@ -3,14 +3,19 @@
 The strict sandbox of devices and single applications has the system's files read-only, the network, one display, a home
 directory and a transfer directory. That of a fresh desktop also has the owner's files. The kernel ends all programs of
 either together with the process that started it.
+
+To the kernel, a sandbox's programs have the owner's user and groups, so permissions alone keep nothing from them. The
+strict sandbox therefore shows the system's files only as far as every user may read them.
 """
 
 import locale
 import os
 import pwd
 import shutil
+import stat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +27,6 @@ from node.virtual_desktops.sandbox.abstract_sockets import (
     available_barrier,
     is_restricted_by_apparmor,
 )
-from node.virtual_desktops.sandbox.system_files import MountOption, is_shown, system_options
 from pipeline.child import child
 from pipeline.programs import python_command
 from pipeline.sources.x11.display import entries
@@ -40,6 +44,20 @@ _MEMORY_SHARE: Final = 8
 _X_SOCKET: Final = "/tmp/.X11-unix/X"  # noqa: S108 - the path that X prescribes
 _ALIAS_OFFSET: Final = 10_000
 _PROFILE: Final = "abi <abi/4.0>, profile lucid-bwrap /usr/bin/bwrap flags=(unconfined) { userns, }"
+SYSTEM_FOLDERS: Final[dict[str, float]] = {
+    "/usr": 3,
+    **dict.fromkeys(("/bin", "/sbin", "/lib", "/lib32", "/lib64"), 2),
+    **dict.fromkeys(("/etc", "/opt", "/usr/local", "/usr/etc", "/var/cache/fontconfig"), inf),
+    **dict.fromkeys(("/var/lib/ca-certificates", "/var/lib/dbus", "/var/lib/xkb"), inf),
+    "/var/lib/dpkg": 1,
+    "/sys": 0,
+}
+"""The directories, and how many levels are searched for private files. Reading all that the package manager has
+installed would delay the first picture by seconds."""
+_FEW_ENTRIES: Final = 400
+"""A larger directory is not rebuilt, because each entry costs a mount."""
+
+MountOption = tuple[str, ...]
 
 
 def wrap_command(
@@ -169,3 +187,66 @@ def display_warning() -> str:
         return ""
     otherwise = "" if is_restricted_by_apparmor() else f", or run `{install_command('slirp4netns')}`"
     return f"a sandbox can reach your own X display while you are logged in: use Linux 6.12 with Landlock{otherwise}"
+
+
+def system_options(secrets: Collection[Path]) -> Iterator[MountOption]:
+    """Yield the options that show the system's files. Blocks.
+
+    `secrets` are resolved paths that are hidden whatever their permissions.
+    """
+    private = {secret for secret in secrets if is_shown(secret) and os.path.exists(secret)}
+    for top, levels in SYSTEM_FOLDERS.items():
+        if os.path.dirname(top) not in SYSTEM_FOLDERS:
+            yield _show(Path(top))
+        if not os.path.islink(top):
+            private.update(_private_entries(top, levels))
+    private = {path for path in private if private.isdisjoint(path.parents)}
+    for folder in sorted({path.parent for path in private}):
+        yield from _hide(folder, {path for path in private if path.parent == folder})
+
+
+def is_shown(path: Path) -> bool:
+    """Return whether a path is in one of the system's directories."""
+    return any(map(path.is_relative_to, SYSTEM_FOLDERS))
+
+
+def _private_entries(folder: str, levels: float) -> Iterator[Path]:
+    if not levels or not os.path.isdir(folder):
+        return
+    try:
+        entries = [entry for entry in os.scandir(folder) if not entry.is_symlink() and entry.path not in SYSTEM_FOLDERS]
+    except OSError:
+        yield Path(folder)
+        return
+    for entry in entries:
+        with suppress(FileNotFoundError):
+            if _is_public(entry.stat()):
+                if entry.is_dir():
+                    yield from _private_entries(entry.path, levels - 1)
+            elif os.access(entry.path, os.X_OK if entry.is_dir() else os.R_OK):
+                yield Path(entry.path)
+
+
+def _is_public(about: os.stat_result) -> bool:
+    if not stat.S_ISDIR(about.st_mode):
+        return stat.S_ISREG(about.st_mode) and bool(about.st_mode & stat.S_IROTH)
+    is_owners = about.st_uid != 0 and about.st_uid == os.geteuid()  # it may get a private file at any time
+    return not is_owners and bool(about.st_mode & stat.S_IROTH and about.st_mode & stat.S_IXOTH)
+
+
+def _hide(folder: Path, private: set[Path]) -> Iterator[MountOption]:
+    """Yield the options that hide some entries of a directory.
+
+    A mount that covers a file disappears when an editor replaces the file, so the directory is rebuilt without it.
+    """
+    if not all(map(Path.is_dir, private)) and len(entries := set(folder.iterdir())) <= _FEW_ENTRIES:
+        yield "--tmpfs", str(folder)
+        yield from map(_show, sorted(entries - private))
+        yield "--remount-ro", str(folder)
+        return
+    for path in map(str, sorted(private)):
+        yield ("--tmpfs", path, "--remount-ro", path) if os.path.isdir(path) else ("--ro-bind", os.devnull, path)
+
+
+def _show(path: Path) -> MountOption:
+    return ("--symlink", os.readlink(path), str(path)) if path.is_symlink() else ("--ro-bind-try", str(path), str(path))

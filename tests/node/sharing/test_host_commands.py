@@ -15,8 +15,7 @@ from node.control.schema import check_arguments
 from node.exits import CheckFailedError, UsageError
 from node.home.data_directory import Home
 from node.sharing.host.calls import OBEY
-from node.sharing.host.command_log import log_host_command
-from node.sharing.host.host_commands import HostCommand, command_from_args, parse_command
+from node.sharing.host.host_commands import HostCommand, command_from_args, log_host_command, parse_command
 from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import Role

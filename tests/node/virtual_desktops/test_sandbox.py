@@ -11,7 +11,8 @@ import pytest
 import trio
 
 from node.exits import UnavailableError, UsageError
-from node.virtual_desktops.sandbox import bubblewrap, system_files
+from node.virtual_desktops.sandbox import bubblewrap
+from node.virtual_desktops.sandbox import bubblewrap as system_files
 from node.virtual_desktops.sandbox import storage_limit as storage
 from node.virtual_desktops.sandbox.abstract_sockets import SocketBarrier, available_barrier
 from node.virtual_desktops.sandbox.guest_folders import guest_folders
