@@ -66,12 +66,13 @@ node.backup -> node.backup.restores: restore restore_target=target restoring=res
 node.backup -> node.backup.runs: create making=create recordings upload=create
 node.backup -> node.backup.storage: contents digests inventory listing locks rows=contents snapshots vaults workers
 node.backup -> node.backup_destinations: cache destination=marker known=cache known_destinations=settings local_lock
-    repository series=repository
+    receipts=registry repository series=repository
 node.backup -> node.objectstore: places=backends s3
 node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.runs: rotation
 node.backup.destinations -> node.backup.storage: digests inventory listing locks origin reserve snapshots vaults workers
-node.backup.destinations -> node.backup_destinations: cache connection destination=marker manage presence repository
+node.backup.destinations -> node.backup_destinations: absence=presence cache connection destination=marker manage
+    presence repository
 node.backup.reuse -> node.backup.runs: surveys tables
 node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates following=follower
     news=session_events onsystem=contract_calls session_calls=engine showing=oracle_updates wanted=outbox_rows
@@ -279,6 +280,7 @@ MOVED: Final = dict(_parse(_MOVES))
 REMOVED_PACKAGES: Final = frozenset(
     {
         "node.appliance.updates",
+        "node.backup.destinations",
         "node.backup.reuse",
         "node.hosting",
         "node.payroll",

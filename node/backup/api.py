@@ -9,7 +9,7 @@ from node.exits import UnavailableError, UsageError
 from node.upkeep.schedule import UpkeepJob
 
 if TYPE_CHECKING:
-    from node.backup.source import BackupPaths
+    from node.backup_destinations.paths import BackupPaths
     from node.upkeep.scheduler import UpkeepScheduler
 
 _TESTS: Final = (UpkeepJob.DRILL, UpkeepJob.FULL_DRILL)

@@ -1,99 +1,20 @@
-"""The outcome of the last backup, restore tests and scrub, stored for `status` and `doctor`."""
+"""What `status` and `doctor` say about the last backup."""
 
-import glob
-import json
 import shlex
-from dataclasses import dataclass, replace
-from functools import partial
+from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, ClassVar, Final, TypedDict, Unpack
+from typing import Final
 
-from consensus.ids import Millis
-from consensus.records import Most, pack, unpack
-from node.backup_destinations.destination import cache_folder
-from node.backup_destinations.receipts import load_receipts
-from node.control.schema import json_as
-from node.files.failures import activity_for, reporting_failure
-from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from consensus.ids import Millis, SessionId
+from node.backup_destinations.outcomes import BackupAccount, load_backup_status
+from node.backup_destinations.registry import load_receipts
 from node.home.trial_restore import is_declared_trial, is_restored
+from node.sessions.id_prefix import name_sessions
 from node.text.console import format_count, format_time
-from pipeline import durable
 
 DAY_MS: Final = 86_400_000
 OVERDUE_MS: Final = 2 * DAY_MS
-SCRUB: Final = ""
-"""The place of a check of the data directory itself."""
-_FAILED_CHECKS: Final = "failed-checks"
-
-
-@dataclass(frozen=True, slots=True)
-class BackupAccount:
-    """The backup status of a node. A time of 0 means never."""
-
-    VERSION: ClassVar = 1
-    made: Millis = Millis(0)  # noqa: RUF009 - no more than an integer
-    """The time of the newest snapshot."""
-    tried: Millis = Millis(0)  # noqa: RUF009
-    place: Annotated[str, Most(4096)] = ""
-    """The destination of the newest snapshot."""
-    trouble: Annotated[str, Most(2000)] = ""
-    """The reason why the last run failed or its snapshot is incomplete; empty after a clean run."""
-    drilled: Millis = Millis(0)  # noqa: RUF009
-    """The time of the last snapshot that passed a restore test."""
-
-
-class _AccountChanges(TypedDict, total=False):
-    made: Millis
-    tried: Millis
-    place: str
-    trouble: str
-    drilled: Millis
-
-
-BACKUP_STATUS: Final = StateFile(
-    "backups/account", partial(unpack, BackupAccount), OnDamage.REBUILD, "the result of the last backup is unknown"
-)
-DESTINATION_STATUS: Final = replace(BACKUP_STATUS, pattern="backups/copies/*/account")
-FAILED_CHECKS: Final = StateFile(
-    f"backups/{_FAILED_CHECKS}",
-    json_as(dict[str, str]),
-    OnDamage.IGNORE,
-    "damage that earlier checks found is not shown",
-    "run `rm {file}`, then `lucid-node scrub`, and check each backup again",
-)
-
-
-def load_backup_status(directory: Path, key: str = "") -> BackupAccount:
-    """Return the backup status of a node, or of the destination with this key. It is empty if it cannot be read."""
-    overall = BACKUP_STATUS.read(_file(directory)) or BackupAccount()
-    if not key:
-        return overall
-    own = DESTINATION_STATUS.read(_file(cache_folder(directory, key)))
-    return own or (overall if overall.place == key and not _has_own_statuses(directory) else BackupAccount())
-
-
-def _has_own_statuses(directory: Path) -> bool:
-    """Releases up to 0.4.0 kept only the node's status, which describes the destination that was used last."""
-    return bool(glob.glob("copies/*/account", root_dir=directory))
-
-
-def update_backup_status(directory: Path, key: str, **changes: Unpack[_AccountChanges]) -> None:
-    """Change the status of the node, and that of a destination unless `key` is empty."""
-    if key:
-        account = replace(load_backup_status(directory, key), **changes)
-        folder = cache_folder(directory, key)
-        activity = activity_for("backup-status", folder.name)
-        with reporting_failure(directory.parent, activity, f"the result of the last backup at {key} cannot be saved"):
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            durable.replace(_file(folder), pack(account))
-    save_backup_status(directory, replace(load_backup_status(directory), **changes))
-
-
-def save_backup_status(directory: Path, account: BackupAccount) -> None:
-    """Store the status. A write error is only reported: a backup of a full or read-only disk is still valid."""
-    with reporting_failure(directory.parent, "backup-status", "the result of the last backup cannot be saved"):
-        directory.mkdir(mode=0o700, exist_ok=True)
-        durable.replace(_file(directory), pack(account))
 
 
 def load_shown_status(directory: Path) -> BackupAccount:
@@ -147,25 +68,11 @@ def failure_warning(account: BackupAccount, configured: str) -> str | None:
     return None
 
 
-def load_failed_checks(directory: Path) -> dict[str, str]:
-    """Return the warning about each place whose last check failed: a destination's key, or `SCRUB`."""
-    return FAILED_CHECKS.read(directory / _FAILED_CHECKS) or {}
-
-
-def save_check(directory: Path, key: str, warning: str | None) -> None:
-    """Store the warning about a place, or remove it. A write error is only reported, as for the status."""
-    try:
-        warnings = FAILED_CHECKS.read_strictly(directory / _FAILED_CHECKS) or {}
-    except DamagedFileError:
-        return  # it may hold warnings about other places, and its remedy repeats every check
-    with reporting_failure(directory.parent, "check-result", "the result of a scrub or backup check cannot be saved"):
-        if warnings.pop(key, None) == warning:
-            return
-        if warning is not None:
-            warnings[key] = warning
-        directory.mkdir(mode=0o700, exist_ok=True)
-        durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
-
-
-def _file(directory: Path) -> Path:
-    return directory / "account"
+def describe_deleted_elsewhere(title: str, sessions: Collection[SessionId]) -> str:
+    """Say why backups to a destination leave out some sessions, and what to do."""
+    names = name_sessions(sessions)
+    return (
+        f"backups to {title} leave out {format_count(len(sessions), 'session')} ({names}) deleted on another machine "
+        "or in a restored copy: run `lucid-node delete SESSION` here too, or keep it with `lucid-node hold SESSION` "
+        "and back up again, or back up to a new destination"
+    )

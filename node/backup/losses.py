@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
-from node.backup.last_run import BACKUP_STATUS, backup_command, load_backup_status
-from node.backup_destinations.destination import DESTINATION_IDS
-from node.backup_destinations.receipts import load_receipts
+from node.backup.last_run import backup_command
+from node.backup_destinations.outcomes import BACKUP_STATUS, load_backup_status
+from node.backup_destinations.registry import DESTINATION_IDS, load_receipts
 from node.home.data_directory import Home
 from node.home.loss_check import LossCheck
 

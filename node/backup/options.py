@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, replace
 
-from node.backup_destinations.receipts import BackupReceipt, load_receipts
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import load_receipts
 from node.home.data_directory import Home
 from node.home.settings import Config
 

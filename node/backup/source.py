@@ -3,29 +3,11 @@
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.backup_destinations.paths import BackupPaths
 from node.files.state_file import FileChecks
 from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.parts import NOT_IN_SNAPSHOTS
-
-
-@dataclass(frozen=True, slots=True)
-class BackupPaths:
-    """The local paths for the backup lock, the cache and uploads. The vault and the store are not among them."""
-
-    root: Path
-    """The data directory."""
-    state: Path
-    """The directory of the backup status, the destination cache and temporary files."""
-    lock: Path
-    """The file that is locked during a backup. It exists already, so locking works on a full or read-only disk."""
-    chunks: Path
-    """The directory of the sealed chunks on the local disk."""
-
-    @classmethod
-    def of(cls, home: Home) -> "BackupPaths":
-        """Return the paths in a data directory."""
-        return cls(root=home.path, state=home.backups, lock=home.version, chunks=home.chunks)
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,14 @@ from node.backup.checks.due import find_destinations
 from node.backup.checks.repair import check_and_repair
 from node.backup.checks.results import CheckScope
 from node.backup.deletions.erasure import erase_from_backups
-from node.backup.destinations.absence import withdraw_wiped
 from node.backup.options import options_from_config
 from node.backup.runs.rotation import back_up_connected
-from node.backup.source import BackupPaths, BackupSource
+from node.backup.source import BackupSource
 from node.backup.storage.workers import ProgressCallback
 from node.backup_destinations.local_lock import BackupRunningError
-from node.backup_destinations.presence import backup_targets
+from node.backup_destinations.manage import withdraw_wiped
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.registry import backup_targets
 from node.backup_destinations.settings import connected_destinations, open_known
 from node.exits import CommandError
 from node.files.state_file import FileChecks

@@ -2,7 +2,6 @@
 
     written-‹machine›                     the names of the snapshots that this node wrote on this machine
     written-restored                      the snapshots up to the one from which this node was restored
-    access                                the options with which each location was last opened
     copies/‹dest›/objects-‹name›          a cached list of deletions, sealed
     copies/‹dest›/‹series›-copies-‹time›  a cached snapshot
     copies/‹dest›/‹note›.json             results that the next run builds on
@@ -19,20 +18,17 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final
 
 from blake3 import blake3
 
-from consensus.ids import SessionId
 from consensus.records import pack, unpack
-from node.backup.source import BackupPaths
-from node.backup.storage.inventory import fetch_piece
-from node.backup_destinations.destination import FILE_NAME, Destination, cache_folder, location_of, unlisted_destination
-from node.backup_destinations.receipts import load_receipt
-from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries
+from node.backup_destinations.destination import Destination, cache_folder, unlisted_destination
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries, fetch_piece
 from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
-from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.files.state_file import OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
@@ -47,29 +43,6 @@ _NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
 """Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
 
 
-class AccessOptions(TypedDict, total=False):
-    """The settings with which a location was opened."""
-
-    backup_keys_file: str
-    backup_region: str
-    backup_addressing: str
-    backup_append_only: bool
-
-
-def _parse_access(data: bytes) -> dict[str, AccessOptions]:
-    table = json_as(dict[str, AccessOptions])(data)
-    if any(options.keys() - AccessOptions.__optional_keys__ for options in table.values()):
-        raise ValueError("an option is unknown")
-    return table
-
-
-DESTINATION_ACCESS: Final = StateFile(
-    "backups/access",
-    _parse_access,
-    OnDamage.REFUSE,
-    "deletions wait for the next backup, because any destination may be append-only",
-    "run `rm {file}`, and back up to each destination again with its options",
-)
 WRITTEN_SNAPSHOTS: Final = StateFile(
     "backups/written-*",
     lambda data: set(data.decode(errors="replace").split()),  # a damaged line matches no snapshot
@@ -86,12 +59,6 @@ DESTINATION_NOTE: Final = StateFile(
     "the results of earlier backups and checks at one destination are unknown",
     "run `rm {file}`, and check each backup again",
 )
-
-
-def destination_files(state: Path) -> list[tuple[Path, bytes]]:
-    """Return the files from which a restored node learns where its other backups are, and which are append-only."""
-    files = (state / "access", state / "destinations", state / FILE_NAME)
-    return [(file, data) for file in files if (data := _contents(file))]
 
 
 def has_old_passphrase(state: Path, key: str) -> bool:
@@ -116,9 +83,9 @@ class DestinationCache:
     """The local cache for one destination. `recognize` returns that of the destination that is at a location now."""
 
     def __init__(self, paths: BackupPaths, store: ObjectStore) -> None:
-        self._store = store
+        self.store = store
         self._root = paths.root
-        self._state = paths.state
+        self.state = paths.state
         self.destination: Destination = unlisted_destination((), store.title)
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
@@ -139,11 +106,7 @@ class DestinationCache:
     @property
     def folder(self) -> Path:
         """The directory of this cache."""
-        return cache_folder(self._state, self.key)
-
-    def marker_id(self) -> str | None:
-        """Return the ID of the marker object, which identifies a destination, if it is known."""
-        return self.destination.marker or None
+        return cache_folder(self.state, self.key)
 
     def written_snapshots(self) -> set[str]:
         """Return the names of the snapshots that this machine wrote, at any destination."""
@@ -181,7 +144,7 @@ class DestinationCache:
         with suppress(ChunkAuthenticationError):
             if len(sealed := _contents(file)) >= OVERHEAD:
                 return series.key.open(sealed, name.encode())
-        content = fetch_piece(series, self._store, name)
+        content = fetch_piece(series, self.store, name)
         _write(file, series.key.seal(content, name.encode()))
         return content
 
@@ -193,7 +156,7 @@ class DestinationCache:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
         if self._is_trusted and (cached := CACHED_SNAPSHOT.read(self._file(name))) is not None:
             return cached
-        snapshot = series.read(self._store, name)
+        snapshot = series.read(self.store, name)
         self.save_snapshot(name, snapshot)
         return snapshot
 
@@ -207,18 +170,13 @@ class DestinationCache:
             with suppress(OSError):
                 self._file(name).unlink()
 
-    def possibly_stored(self, sessions: Iterable[SessionId]) -> frozenset[SessionId]:
-        """Return those of some sessions that the destination's receipt does not rule out."""
-        receipt = load_receipt(self._state, self.key)
-        return frozenset(sessions) if receipt is None else receipt.present.intersection(sessions)
-
     def read_note(self, kind: str) -> list[str]:
         """Return the list of object names that an earlier backup saved under `kind`."""
         return DESTINATION_NOTE.read(self.folder / f"{kind}.json") or []
 
     def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Save a list of object names under `kind` for the next backup."""
-        what = f"the results for the next backup at {self._store.title} cannot be saved"
+        what = f"the results for the next backup at {self.store.title} cannot be saved"
         activity = activity_for(f"backup-{kind}", self.folder.name)
         with reporting_failure(self._root, activity, what) if kind in _NEEDED_NOTES else suppress(OSError):
             if (listed := list(names)) != self.read_note(kind):
@@ -251,30 +209,6 @@ def read_cached_snapshots(directory: Path, key: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
     snapshots = filter(None, map(CACHED_SNAPSHOT.read, _snapshot_files(cache_folder(directory, key))))
     return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
-
-
-def read_access(directory: Path, title: str) -> AccessOptions:
-    """Return the settings with which a location was last opened, if known. Call `check_access` before deleting."""
-    with suppress(DamagedFileError):
-        return (DESTINATION_ACCESS.read(directory / "access") or {}).get(location_of(title), {})
-    return {}
-
-
-def check_access(directory: Path) -> None:
-    """Raise DamagedFileError if it is unknown which locations are append-only."""
-    DESTINATION_ACCESS.read(directory / "access")
-
-
-def save_access(directory: Path, title: str, access: AccessOptions) -> None:
-    """Remember the settings with which a location was opened."""
-    file = directory / "access"
-    try:
-        table = DESTINATION_ACCESS.read_strictly(file) or {}
-    except DamagedFileError:
-        return  # it also has the entries of other locations, and `doctor` names it
-    with reporting_failure(directory.parent, "backup-access", f"the destination {title} cannot be remembered"):
-        if table.get(location_of(title)) != access:
-            _replace(file, json.dumps(table | {location_of(title): access}).encode())
 
 
 def _snapshot_files(folder: Path) -> list[Path]:

@@ -7,6 +7,9 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from pathlib import Path
 from typing import Final
 
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.presence import holds_backup
+from node.backup_destinations.registry import load_receipts
 from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import disks, mounts
 from node.home.settings import Config
@@ -59,6 +62,17 @@ def refuse_new_directory_inside(store: ObjectStore, data_directory: Path) -> Non
         raise UnavailableError(
             f"there is no directory {store.title}, and it would be lost with the data directory: use another disk",
             ErrorId.INSIDE_DATA_DIRECTORY,
+        )
+
+
+def refuse_empty_mount_point(paths: BackupPaths, store: ObjectStore) -> None:
+    """Raise UnavailableError if a location that was on a separate disk is now empty, and on the disk of the data."""
+    receipts = (receipt for receipt in load_receipts(paths.state) if receipt.destination.was_at(store.title))
+    was_separate = any(not receipt.same_disk for receipt in receipts)
+    if was_separate and not holds_backup(store.title) and paths.shares_disk(store):
+        raise UnavailableError(
+            f"no backup disk is mounted at {store.title}, so nothing was written: connect the disk",
+            ErrorId.DIRECTORY_MISSING,
         )
 
 

@@ -1,15 +1,13 @@
-"""The list of backup destinations, with their names and where each was seen. Reading it needs no keys.
+"""The identity of a backup destination: its name, its marker and where it was seen.
 
 A destination is recognised by its marker (node/backup_destinations/marker), because disks share and change mount
-points. Its receipt, cache and results are stored under its key, which never changes. Writers hold the backup lock.
+points. Its receipt, cache and results are stored under its key, which never changes.
 """
 
-import json
 import os
 import re
 from collections.abc import Collection, Iterable
-from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 from typing import Final, TypedDict
@@ -17,10 +15,7 @@ from typing import Final, TypedDict
 from blake3 import blake3
 
 from node.control.schema import json_as
-from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from pipeline import durable
 
-FILE_NAME: Final = "named-destinations"
 _URL: Final = re.compile(r"(?i)(https?://[^/]*)(.*)")
 _KEY_SUFFIX: Final = re.compile(r"#[0-9a-f]{16}$")
 _DEFAULT_NAME: Final = re.compile(r"(Disk|Bucket) \d+")
@@ -112,50 +107,6 @@ def parse_destinations(data: bytes) -> list[Destination]:
     return [Destination(**entry) for entry in entries]
 
 
-NAMED_DESTINATIONS: Final = StateFile(
-    f"backups/{FILE_NAME}",
-    parse_destinations,
-    OnDamage.IGNORE,
-    "the names of the backup destinations are unknown, and only backup.to gets automatic backups",
-    "run `rm {file}`, and `lucid-node backup add DEST` for each destination",
-)
-DESTINATION_IDS: Final = StateFile(
-    "backups/destinations",
-    json_as(dict[str, str]),
-    OnDamage.IGNORE,
-    "an exchanged backup disk may not be noticed",
-    "run `rm {file}`, and back up to each destination again",
-)
-
-
-def load_destinations(state: Path, keys: Iterable[str] = ()) -> list[Destination]:
-    """Return the listed destinations, and those known only by their marker ID or by the `keys` of their receipts.
-
-    Releases up to 0.4.0 kept no list.
-    """
-    destinations = NAMED_DESTINATIONS.read(state / FILE_NAME) or []
-    markers = DESTINATION_IDS.read(state / "destinations") or {}
-    for key in sorted(set(keys).difference(each.key for each in destinations)):
-        destinations.append(unlisted_destination(destinations, key, markers.get(location_of(key), "")))
-    for key, marker in markers.items():
-        if not any(each.marker == marker or location_of(each.key) == key for each in destinations):
-            destinations.append(unlisted_destination(destinations, key, marker))
-    return _mark_shared(destinations)
-
-
-def save_destinations(state: Path, destinations: list[Destination]) -> None:
-    """Replace the list, unless it is unchanged. Raises OSError, and DamagedFileError rather than hide damage."""
-    destinations = _mark_shared(destinations)
-    state.mkdir(mode=0o700, exist_ok=True)
-    # With the marker IDs, receipts stay with their disks even if the list is lost.
-    markers = {location_of(each.key): each.marker for each in destinations if each.marker}
-    with suppress(DamagedFileError):  # `doctor` names it, and it may be the only trace of a destination
-        if DESTINATION_IDS.read_strictly(state / "destinations") != markers:
-            durable.replace(state / "destinations", json.dumps(markers).encode())
-    if NAMED_DESTINATIONS.read_strictly(state / FILE_NAME) != destinations:
-        durable.replace(state / FILE_NAME, json.dumps([asdict(each) for each in destinations]).encode())
-
-
 def with_destination(destinations: Iterable[Destination], changed: Destination) -> list[Destination]:
     """Return the list with one destination replaced or appended."""
     return list({each.key: each for each in (*destinations, changed)}.values())
@@ -175,13 +126,6 @@ def unlisted_destination(others: Collection[Destination], key: str, marker: str 
     names = (f"{'Bucket' if is_bucket(key) else 'Disk'} {number}" for number in count(1))
     name = next(name for name in names if name.casefold() not in taken)
     return Destination(key, name, [_KEY_SUFFIX.sub("", key)], marker)
-
-
-def _mark_shared(destinations: list[Destination]) -> list[Destination]:
-    return [
-        replace(each, shares_location=sum(each.location in other.locations for other in destinations) > 1)
-        for each in destinations
-    ]
 
 
 def cache_folder(state: Path, key: str) -> Path:

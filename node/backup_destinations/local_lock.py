@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
-from node.backup.source import BackupPaths
+from node.backup_destinations.paths import BackupPaths
 from node.exits import UnavailableError
 from node.files.file_lock import file_lock
 

@@ -1,29 +1,43 @@
-"""Listing, adding, renaming and retiring backup destinations. None of this needs the keys."""
+"""Listing, adding, renaming and retiring backup destinations, and noting wiped ones. None of this needs the keys."""
 
 import os
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Final
 
-from node.backup.destinations.absence import absent_disks, refuse_empty_mount_point, replacement_advice
-from node.backup.last_run import BackupAccount, load_backup_status, load_failed_checks, save_backup_status
-from node.backup.receipts import drop_results
-from node.backup.source import BackupPaths
-from node.backup_destinations.cache import has_old_passphrase, read_access
-from node.backup_destinations.destination import Destination, new_destination, save_destinations, with_destination
+from consensus.ids import SessionId
+from node.backup_destinations.cache import has_old_passphrase
+from node.backup_destinations.connection import refuse_empty_mount_point
+from node.backup_destinations.destination import Destination, new_destination, with_destination
 from node.backup_destinations.local_lock import backup_lock
-from node.backup_destinations.presence import all_destinations, connected_disks, key_at, tag_digest
-from node.backup_destinations.receipts import BackupReceipt, load_receipts, possible_copies
-from node.backup_destinations.settings import known_destinations, remember_destination, settings_for, suggest_name
+from node.backup_destinations.outcomes import (
+    BackupAccount,
+    load_backup_status,
+    load_failed_checks,
+    save_backup_status,
+    save_check,
+)
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.presence import AbsentDisk, replacement_advice, tag_digest
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import (
+    absent_disks,
+    all_destinations,
+    connected_disks,
+    drop_results,
+    key_at,
+    limit_receipt,
+    load_receipts,
+    possible_copies,
+    read_access,
+    remember_destination,
+    save_destinations,
+)
+from node.backup_destinations.settings import known_destinations, settings_for, suggest_name
 from node.exits import ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
 from node.objectstore.backends import ObjectStore
-from node.sessions.deletions.queries import DELETIONS
-from node.sessions.read_home import open_for_reading
-from node.sessions.records import sessions_in
-from node.store.reading import has_store
 from node.text.ordinary_text import InvalidTextError, validate_text
 
 NAME_MAX: Final = 64
@@ -50,13 +64,11 @@ class DestinationStatus:
     """Whether it has missed a change of the passphrase."""
 
 
-def list_destinations(home: Home) -> list[DestinationStatus]:
+def list_destinations(home: Home, deleted: set[SessionId]) -> list[DestinationStatus]:
     """Return all destinations by name, the retired ones last. Raises CommandError."""
     configured = home.config().backup_to
     receipts = {receipt.key: receipt for receipt in load_receipts(home.backups)}
     checks = load_failed_checks(home.backups)
-    with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
-        deleted = sessions_in(reader, DELETIONS)
     pending = {copy.key: len(copy.present) for copy in possible_copies(home.backups, receipts.values(), deleted)}
     rows = []
     for known in known_destinations(home):
@@ -151,6 +163,17 @@ def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> D
             drop_results(home.backups, destination.key)
         _show_newest_status(home, [each for each in others if not each.is_retired])
     return retired
+
+
+def withdraw_wiped(paths: BackupPaths) -> list[AbsentDisk]:
+    """Record a failed check and no sessions for each wiped disk. Return all absent ones; raises BackupRunningError."""
+    absent = [disk for disk in absent_disks(paths.state) if not disk.destination.is_retired]
+    for disk in absent:
+        if disk.is_wiped and load_failed_checks(paths.state).get(disk.destination.key) != disk.message:
+            with backup_lock(paths):
+                limit_receipt(paths.state, disk.destination.key, ())
+                save_check(paths.state, disk.destination.key, disk.message)
+    return absent
 
 
 def find_destination(home: Home, wanted: str) -> Destination:

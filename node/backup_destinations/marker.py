@@ -7,19 +7,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from node.backup.destinations.absence import replacement_advice
-from node.backup.receipts import drop_results, limit_receipt
-from node.backup.source import BackupPaths
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.destination import (
-    Destination,
-    is_bucket,
-    new_destination,
+from node.backup_destinations.destination import Destination, is_bucket, new_destination, with_destination
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.presence import has_tag, is_other_volume, replacement_advice, tag_digest
+from node.backup_destinations.registry import (
+    all_destinations,
+    limit_receipt,
+    merge_results,
     save_destinations,
-    with_destination,
 )
-from node.backup_destinations.presence import all_destinations, has_tag, is_other_volume, tag_digest
-from node.backup_destinations.receipts import load_receipt, save_receipt
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
@@ -73,18 +70,16 @@ class DestinationKey:
 def recognize(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> DestinationCache:
     """Return the cache of the destination that is at a location now. Writes nothing; raises UnavailableError."""
     known = DestinationCache(paths, store)
-    _Sighting(paths.state, secrets, store, known).bind()
+    _Sighting(known, secrets).bind()
     return known
 
 
-def register(
-    state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache, stored: Iterable[Destination] = ()
-) -> None:
+def register(known: DestinationCache, secrets: Secrets, stored: Iterable[Destination] = ()) -> None:
     """Add a destination that has backups to the list, without writing to it. Raises UnavailableError.
 
     An unlisted one keeps the name and use that it has in `stored`, the list in its own snapshot.
     """
-    sighting = _Sighting(state, secrets, store, known)
+    sighting = _Sighting(known, secrets)
     sighting.bind()
     own = next((each for each in stored if each.marker and each.marker == sighting.marker), None)
     is_listed = any(each.key == known.key or each.marker == sighting.marker for each in sighting.destinations)
@@ -99,15 +94,14 @@ def register(
     sighting.save()
 
 
-def identify(
-    status_directory: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache, *, init: bool = False
-) -> list[str]:
+def identify(known: DestinationCache, secrets: Secrets, *, init: bool = False) -> list[str]:
     """Check that a destination is one of this node's, mark a new one, and point `known` at it. Return warnings.
 
     Raises UnavailableError, before anything is written, if this node's backups have vanished from the location, unless
     `init` is set.
     """
-    sighting = _Sighting(status_directory, secrets, store, known)
+    store = known.store
+    sighting = _Sighting(known, secrets)
     was_marked = any(each.marker and each.key == known.key for each in sighting.destinations)
     earlier = set() if was_marked else known.cached_snapshots()  # releases without markers kept only this cache
     sighting.bind()
@@ -117,7 +111,7 @@ def identify(
         added = [each for each in sighting.seen_here if each.is_added and not each.is_retired]
         previous = added[0] if added and not sighting.is_certain else None
         if not (init or (sighting.is_certain and known.destination.may_be_empty)):
-            limit_receipt(status_directory, known.key, ())
+            limit_receipt(known.state, known.key, ())
             advice = "To start a new backup there on purpose, add --init to `lucid-node backup`"
             if previous is not None:
                 advice = f"If {previous.name} was wiped or replaced, {replacement_advice(previous, store.title)}"
@@ -144,14 +138,14 @@ def identify(
 class _Sighting:
     """What is at a location, compared with the list of destinations."""
 
-    def __init__(self, state: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache) -> None:
-        self._state = state
+    def __init__(self, known: DestinationCache, secrets: Secrets) -> None:
+        self._state = known.state
         self._secrets = secrets
-        self._store = store
+        self._store = store = known.store
         self._known = known
         self._key = DestinationKey.of(secrets)
         self.marker = self._key.marker_id(store) or ""
-        self.destinations = all_destinations(state)
+        self.destinations = all_destinations(known.state)
         self.seen_here = [each for each in self.destinations if each.was_at(store.title)]
         self._added = [
             each
@@ -263,10 +257,7 @@ class _Sighting:
             save_destinations(self._state, with_destination(listed, self._known.destination))
 
     def _merge(self, own: Destination, duplicate: Destination) -> Destination:
-        if (other := load_receipt(self._state, duplicate.key)) is not None:
-            receipt = load_receipt(self._state, own.key) or replace(other, key=own.key)
-            save_receipt(self._state, replace(receipt, present=receipt.present | other.present))
-        drop_results(self._state, duplicate.key)
+        merge_results(self._state, own.key, duplicate.key)
         if duplicate.is_added:
             own = replace(own, name=duplicate.name, is_added=True, is_retired=False, append_only=duplicate.append_only)
         return replace(own, locations=[*own.locations, *duplicate.locations])

@@ -1,39 +1,44 @@
-"""Which backup disks are connected, and where. This needs no keys, writes nothing and contacts no bucket."""
+"""The search for backup disks, and what the owner can do about one that is not found. It needs no keys."""
 
 import hashlib
 import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from node.backup.last_run import load_backup_status
-from node.backup_destinations.destination import (
-    Destination,
-    load_destinations,
-    location_of,
-    new_destination,
-)
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.destination import Destination, location_of, new_destination
 from node.home import disks
+from node.text.console import shell_word
 
 _OF_A_BACKUP: Final = re.compile(r"(destination-)?[0-9a-f]{32}")
 """A marker, or the directory of a series of snapshots."""
 _TAG_READ_BYTES: Final = 256
 
 
-def all_destinations(state: Path) -> list[Destination]:
-    """Return every destination that this node has used or added, including the retired ones."""
-    destinations = load_destinations(state, (receipt.key for receipt in load_receipts(state)))
-    last_used = load_backup_status(state).place  # all that a release without receipts and markers has left
-    if last_used and not any(each.was_at(last_used) for each in destinations):
-        destinations.append(new_destination(destinations, last_used))
-    return destinations
+class AbsentDisk(NamedTuple):
+    """A disk whose backup is not found."""
+
+    destination: Destination
+    is_wiped: bool
+    """Whether its file system is mounted, so that it cannot merely be away."""
+
+    @property
+    def message(self) -> str:
+        """The cause and the fix."""
+        label, advice = self.destination.label, replacement_advice(self.destination)
+        if self.is_wiped:
+            return f"{label} is mounted, but its backup is gone and protects nothing. To start over, {advice}"
+        return f"{label} is not connected: connect its disk. If it was wiped or replaced, {advice}"
 
 
-def connected_disks(state: Path) -> dict[str, str]:
-    """Return the current path of each connected disk by its key. This blocks if a network share hangs."""
-    return find_disks(all_destinations(state))
+def replacement_advice(destination: Destination, location: str = "") -> str:
+    """Return the commands that give a destination's name and automatic backups to an empty disk."""
+    name = shell_word(destination.name)
+    return (
+        f"run `lucid-node backup retire {name} --destroyed`, "
+        f"then `lucid-node backup add {shell_word(location or destination.location)} --name {name}`"
+    )
 
 
 def find_disks(destinations: list[Destination]) -> dict[str, str]:
@@ -60,46 +65,27 @@ def find_disks(destinations: list[Destination]) -> dict[str, str]:
     return connected
 
 
-def backup_targets(state: Path, configured: str) -> dict[str, str]:
-    """Return the location of each destination that an automatic backup should reach now, by its key.
-
-    These are the connected disks and the buckets. `configured` is the setting backup.to.
-    """
-    if not configured:
-        return {}
-    destinations = all_destinations(state)
-    listed = {each.key: each for each in destinations}
-    automatic = [each for each in destinations if each.is_automatic(configured)]
-    connected = find_disks(destinations)
-    targets = {
-        key: location
-        for key, location in connected.items()
-        if (
-            listed[key].seen_at(location).is_automatic(configured)
-            if key in listed
-            else any(each.was_at(location) for each in automatic)
-        )
-    }
-    targets |= {each.key: each.location for each in automatic if each.is_bucket}
-    if is_unused(configured, destinations, connected):
-        targets[configured] = configured
-    return targets
-
-
 def is_unused(title: str, destinations: list[Destination], connected: dict[str, str]) -> bool:
     """Return whether no destination is at a location, or has ever been seen there."""
     is_taken = location_of(title) in map(location_of, connected.values())
     return not is_taken and not any(each.was_at(title) for each in destinations)
 
 
-def key_at(state: Path, title: str) -> str:
-    """Return the key of the listed destination that is at a location now, or an empty string."""
-    destinations = all_destinations(state)
-    for each in destinations:
-        if each.is_bucket and each.is_at(title):
-            return each.key
-    here = [key for key, path in find_disks(destinations).items() if location_of(path) == location_of(title)]
-    return next((each.key for each in destinations if each.key in here), "")
+def is_mounted(destination: Destination, state: Path) -> bool:
+    """Return whether a disk's file system is at its location.
+
+    The data directory's own file system proves nothing, because an empty mount point is on it too.
+    """
+    if not destination.volume or destination.volume == disks.volume_id(state):
+        return False
+    folder = Path(destination.location)
+    try:
+        while not os.path.lexists(folder):
+            folder = folder.parent
+        os.listdir(folder)
+    except OSError:
+        return False  # a directory that cannot be read may hold the backup
+    return disks.volume_id(folder) == destination.volume
 
 
 def has_tag(destination: Destination, directory: str) -> bool:

@@ -1,28 +1,17 @@
-"""Backup receipts: the local record of which sessions each backup destination holds. Reading them needs no keys.
+"""A receipt: the local record of which sessions a destination holds.
 
-Each destination has one file in `receipts/` under the backup state directory: a SHA-256 checksum of the rest, a line
-of JSON, and the session IDs, first those that are complete and then the others. A damaged receipt counts as absent.
-Writers hold the data directory's backup lock.
+Its file has a SHA-256 checksum of the rest, a line of JSON, and the session IDs, first those that are complete and then
+the others.
 """
 
 import hashlib
 import json
-from collections.abc import Collection, Iterable
-from contextlib import AbstractContextManager, suppress
-from dataclasses import dataclass, field, replace
-from pathlib import Path
+from dataclasses import dataclass, field
 from typing import Final
 
-from consensus.encoding import MalformedError, decode
 from consensus.ids import Millis, SessionId
-from node.backup_destinations.destination import Destination, load_destinations, unlisted_destination
-from node.files.failures import activity_for, reporting_failure
-from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.sessions.id_prefix import name_sessions
-from node.text.console import format_count
-from pipeline import durable
+from node.backup_destinations.destination import Destination, unlisted_destination
 
-DIRECTORY: Final = "receipts"
 _VERSION: Final = 1
 _ID_BYTES: Final = 32
 _CHECKSUM_BYTES: Final = 32
@@ -56,6 +45,11 @@ class BackupReceipt:
         return self.listed or unlisted_destination((), self.key)
 
     @property
+    def is_protection(self) -> bool:
+        """Whether its complete sessions count as backed up: it is in use, and on another disk than the data."""
+        return not self.same_disk and not self.destination.is_retired
+
+    @property
     def title(self) -> str:
         """The path or URL at which the destination was last seen."""
         return self.destination.location
@@ -66,106 +60,17 @@ class BackupReceipt:
         return self.destination.label
 
 
-def describe_deleted_elsewhere(title: str, sessions: Collection[SessionId]) -> str:
-    """Say why backups to a destination leave out some sessions, and what to do."""
-    names = name_sessions(sessions)
-    return (
-        f"backups to {title} leave out {format_count(len(sessions), 'session')} ({names}) deleted on another machine "
-        "or in a restored copy: run `lucid-node delete SESSION` here too, or keep it with `lucid-node hold SESSION` "
-        "and back up again, or back up to a new destination"
-    )
-
-
-def save_receipt(state: Path, receipt: BackupReceipt) -> None:
-    """Replace a destination's receipt. If the disk is full, the outdated one is removed: it may promise too much."""
+def pack_receipt(receipt: BackupReceipt) -> bytes:
+    """Return the content of a receipt's file."""
     flags = [receipt.append_only, receipt.same_disk, receipt.with_recordings]
     elsewhere = sorted(session.hex() for session in receipt.deleted_elsewhere)
     header = json.dumps([_VERSION, receipt.key, receipt.made, *flags, len(receipt.complete), *elsewhere])
     body = b"".join([header.encode(), b"\n", *sorted(receipt.complete), *sorted(receipt.present - receipt.complete)])
-    file = _file(state, receipt.key)
-    with _updating(state, receipt.key):
-        try:
-            state.mkdir(mode=0o700, exist_ok=True)
-            file.parent.mkdir(mode=0o700, exist_ok=True)
-            durable.replace(file, hashlib.sha256(body).digest() + body)
-        except OSError:
-            stored = RECEIPT.read(file)
-            if stored is not None and not stored.complete <= receipt.complete:
-                file.unlink()
-            raise
+    return hashlib.sha256(body).digest() + body
 
 
-def _updating(state: Path, key: str) -> AbstractContextManager[None]:
-    activity = activity_for("backup-receipt", _file(state, key).stem)
-    return reporting_failure(state.parent, activity, f"the list of the sessions at {key} cannot be updated")
-
-
-def load_receipt(state: Path, key: str) -> BackupReceipt | None:
-    """Return a destination's receipt, if it has one."""
-    return RECEIPT.read(_file(state, key))
-
-
-def load_receipts(state: Path) -> list[BackupReceipt]:
-    """Return the receipts of all destinations, newest first."""
-    try:
-        receipts = [receipt for _, receipt in RECEIPT.read_all(state / DIRECTORY)]
-    except DamagedFileError:
-        return []  # no session counts as backed up, and `doctor` names the directory
-    listed = {each.key: each for each in load_destinations(state, (receipt.key for receipt in receipts))}
-    receipts = [replace(receipt, listed=listed[receipt.key]) for receipt in receipts]
-    return sorted(receipts, key=lambda receipt: (-receipt.made, receipt.key))
-
-
-def possible_copies(
-    state: Path, receipts: Collection[BackupReceipt], sessions: Collection[SessionId]
-) -> list[BackupReceipt]:
-    """Return a receipt for each destination that may have content of the sessions, with only those as `present`.
-
-    A destination without a receipt may have all of them. A restored data directory knows its other disks that way.
-    """
-    if not sessions:
-        return []
-    copies = [replace(receipt, present=receipt.present.intersection(sessions)) for receipt in receipts]
-    keys = {receipt.key for receipt in receipts}
-    if not unrecorded_backup_time(state):
-        copies += (
-            BackupReceipt(each.key, Millis(0), each.append_only, present=frozenset(sessions), listed=each)
-            for each in load_destinations(state, keys)
-            if each.key not in keys and not each.is_new
-        )
-    return [copy for copy in copies if copy.present]
-
-
-def withdraw_sessions(state: Path, key: str, sessions: Iterable[SessionId], *, erased: bool = False) -> None:
-    """Record that sessions cannot be restored from a destination, and with `erased` that their content is gone."""
-    if (receipt := load_receipt(state, key)) is not None:
-        withdrawn = frozenset(sessions)
-        present = receipt.present - withdrawn if erased else receipt.present
-        save_receipt(state, replace(receipt, complete=receipt.complete - withdrawn, present=present))
-
-
-def remove_receipt(state: Path, key: str) -> None:
-    """Record that a destination holds nothing."""
-    with _updating(state, key), suppress(FileNotFoundError):
-        (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)  # see `unrecorded_backup_time`
-        _file(state, key).unlink()
-
-
-def unrecorded_backup_time(state: Path) -> int:
-    """Return the time of the last backup (node/backup/last_run) if its release wrote no receipts, or else 0."""
-    with suppress(OSError, MalformedError):
-        account = None if (state / DIRECTORY).exists() else decode((state / "account").read_bytes())
-        if isinstance(account, dict) and isinstance(made := account.get("made"), int):
-            return made
-    return 0
-
-
-def _file(state: Path, key: str) -> Path:
-    name = hashlib.sha256(key.encode(errors="surrogateescape")).hexdigest()[:32]
-    return state / DIRECTORY / f"{name}.receipt"
-
-
-def _parse(data: bytes) -> BackupReceipt:
+def parse_receipt(data: bytes) -> BackupReceipt:
+    """Parse a receipt's file. Raises ValueError."""
     body = data[_CHECKSUM_BYTES:]
     if hashlib.sha256(body).digest() != data[:_CHECKSUM_BYTES]:
         raise ValueError("the checksum does not match")
@@ -181,12 +86,3 @@ def _parse(data: bytes) -> BackupReceipt:
             )
         case _:
             raise ValueError("the header has an unknown format")
-
-
-RECEIPT: Final = StateFile(
-    f"backups/{DIRECTORY}/*.receipt",
-    _parse,
-    OnDamage.REBUILD,
-    "the sessions at one destination do not count as backed up",
-    "run `rm {file}`, and back up there again",
-)

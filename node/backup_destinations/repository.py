@@ -171,6 +171,14 @@ def read_sealed(store: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain
     raise ObjectChangedError(name, store.title)
 
 
+def fetch_piece(series: SnapshotSeries, store: ObjectStore, name: str) -> bytes:
+    """Fetch a piece (a batch of snapshot rows). Raises ObjectChangedError if it is damaged or missing."""
+    try:
+        return series.get(store, name)
+    except ObjectNotFoundError:
+        raise ObjectChangedError(name, store.title, "is missing") from None
+
+
 def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
     """Return the snapshots to keep: the newest, and the newest of each of the last `days`, `weeks` and `months`.
 

@@ -4,14 +4,18 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
-from pathlib import Path
 
-from node.backup.destinations.absence import AbsentDisk, absent_disks
-from node.backup_destinations.cache import AccessOptions, read_access, save_access
 from node.backup_destinations.connection import open_destination
 from node.backup_destinations.destination import Destination, location_of, new_destination
-from node.backup_destinations.presence import all_destinations, backup_targets, find_disks, is_unused, key_at
-from node.backup_destinations.receipts import load_receipt
+from node.backup_destinations.presence import AbsentDisk, find_disks, is_unused
+from node.backup_destinations.registry import (
+    absent_disks,
+    all_destinations,
+    backup_targets,
+    key_at,
+    load_receipt,
+    read_access,
+)
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -26,18 +30,6 @@ class KnownDestination:
     config: Config
     is_away: bool
     """Whether it is a disk that is not connected. Another disk may be at its location."""
-
-
-def remember_destination(state: Path, title: str, config: Config) -> None:
-    """Record the options with which a destination was opened. The credentials stay in their file."""
-    keys_file = Path(config.backup_keys_file).resolve()
-    access: AccessOptions = {
-        "backup_keys_file": str(keys_file) if keys_file.is_file() else "",
-        "backup_region": config.backup_region,
-        "backup_addressing": config.backup_addressing,
-        "backup_append_only": config.backup_append_only,
-    }
-    save_access(state, title, access)
 
 
 def known_destinations(home: Home) -> list[KnownDestination]:

@@ -25,7 +25,7 @@ from consensus.ids import NodeId
 from node.admin_log.signing import keep_signed
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
-from node.backup.source import BackupPaths
+from node.backup_destinations.paths import BackupPaths
 from node.control.declaration import NoFields
 from node.control.server import Request
 from node.daemon.features.local_features import SearchFeature

@@ -13,14 +13,13 @@ from node.appliance import recovery
 from node.backup.checks.results import COVERAGE_DAYS
 from node.backup.last_run import (
     DAY_MS,
-    SCRUB,
     backup_command,
+    describe_deleted_elsewhere,
     incomplete_warning,
-    load_backup_status,
-    load_failed_checks,
     load_overdue_warning,
 )
-from node.backup_destinations.receipts import describe_deleted_elsewhere, load_receipts
+from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_failed_checks
+from node.backup_destinations.registry import load_receipts
 from node.control.client import answers, has_process
 from node.exits import CommandError, reason
 from node.files.failures import kind_of

@@ -10,16 +10,10 @@ from node.alerts.desktop import SHOWN_ALERTS
 from node.alerts.state import HEALTH_STATE
 from node.backup.checks.read_back import READ_TIMES
 from node.backup.checks.results import LAST_CHECK
-from node.backup.last_run import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
 from node.backup.losses import LOST_BACKUP_STATE
-from node.backup_destinations.cache import (
-    CACHED_SNAPSHOT,
-    DESTINATION_ACCESS,
-    DESTINATION_NOTE,
-    WRITTEN_SNAPSHOTS,
-)
-from node.backup_destinations.destination import DESTINATION_IDS, NAMED_DESTINATIONS
-from node.backup_destinations.receipts import RECEIPT
+from node.backup_destinations.cache import CACHED_SNAPSHOT, DESTINATION_NOTE, WRITTEN_SNAPSHOTS
+from node.backup_destinations.outcomes import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
+from node.backup_destinations.registry import DESTINATION_ACCESS, DESTINATION_IDS, NAMED_DESTINATIONS, RECEIPT
 from node.files.failures import FAILURE
 from node.files.state_file import StateFile
 from node.home.data_directory import KEYS_SINCE

@@ -11,17 +11,16 @@ from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
 from node.backup.checks.results import CheckSummary, check_summary
 from node.backup.last_run import (
-    SCRUB,
     backup_command,
     failure_warning,
     incomplete_warning,
-    load_backup_status,
-    load_failed_checks,
     load_overdue_warning,
     load_shown_status,
 )
-from node.backup_destinations.destination import Destination, load_destinations
-from node.backup_destinations.receipts import BackupReceipt, possible_copies
+from node.backup_destinations.destination import Destination
+from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_failed_checks
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import load_destinations, possible_copies
 from node.control.client import (
     DaemonStartingError,
     DaemonUnresponsiveError,

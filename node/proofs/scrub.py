@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from node.backup.last_run import SCRUB, save_check
+from node.backup_destinations.outcomes import SCRUB, save_check
 from node.exits import explain_os_errors
 from node.home.data_directory import Home
 from node.proofs import scrub_checks

@@ -9,15 +9,14 @@ from blake3 import blake3
 
 from node.backup.deletions.erasure import has_destinations
 from node.backup.restores.restore import ChunkLocator
-from node.backup.source import BackupPaths
 from node.backup.storage.contents import file_key, rows_in
-from node.backup.storage.inventory import fetch_piece
 from node.backup.storage.snapshots import read_catalog
 from node.backup_destinations.cache import DAMAGED
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.marker import recognize
-from node.backup_destinations.receipts import withdraw_sessions
-from node.backup_destinations.repository import ObjectChangedError
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.registry import withdraw_sessions
+from node.backup_destinations.repository import ObjectChangedError, fetch_piece
 from node.backup_destinations.settings import open_known_destinations
 from node.exits import CommandError
 from node.home.data_directory import Home

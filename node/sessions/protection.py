@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
-from node.backup_destinations.receipts import BackupReceipt, load_receipts, unrecorded_backup_time
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import load_receipts, unrecorded_backup_time
 from node.sessions import summaries
 from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS
@@ -70,7 +71,7 @@ class KnownBackups:
 
     @property
     def _on_other_disks(self) -> list[BackupReceipt]:
-        return [receipt for receipt in self.receipts if not receipt.same_disk and not receipt.destination.is_retired]
+        return [receipt for receipt in self.receipts if receipt.is_protection]
 
     def protection(self, row: SessionRow) -> Protection | None:
         """Return the protection of a local session, or None if it is deleted."""

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.backup.last_run import load_backup_status
+from node.backup_destinations.outcomes import load_backup_status
 from node.files.failures import activity_for
 from node.home.data_directory import Home
 from node.text.console import format_time

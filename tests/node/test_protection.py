@@ -11,14 +11,9 @@ import pytest
 
 from consensus.encoding import encode
 from consensus.ids import Digest, Millis, SessionId
-from node.backup.last_run import BackupAccount, save_backup_status
-from node.backup_destinations.receipts import (
-    BackupReceipt,
-    load_receipts,
-    remove_receipt,
-    save_receipt,
-    withdraw_sessions,
-)
+from node.backup_destinations.outcomes import BackupAccount, save_backup_status
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import load_receipts, remove_receipt, save_receipt, withdraw_sessions
 from node.cli import main
 from node.health import check_home
 from node.health.metrics import format_metrics

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from node.alerts import Alert, queue_alert
-from node.backup.last_run import load_backup_status
+from node.backup_destinations.outcomes import load_backup_status
 from node.control.client import ask
 from node.exits import UsageError
 from node.home.data_directory import Home

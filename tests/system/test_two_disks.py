@@ -8,6 +8,7 @@ import trio
 from node.backup_destinations.manage import list_destinations
 from node.control.client import answers, stop_daemon
 from node.home.data_directory import Home
+from node.sessions.deletions.queries import read_deleted
 from tests.browser import Browser, browser
 from tests.node.backup.machines import flip_a_bit
 from tests.node.tor.road import no_network
@@ -26,7 +27,10 @@ async def holds(home: Home, **expected: tuple[int, int]) -> None:
     """Wait until each named disk has these numbers of sessions and of pending deletions."""
 
     def counts() -> dict[str, tuple[int, int]]:
-        return {each.destination.name: (each.sessions, each.pending_deletions) for each in list_destinations(home)}
+        return {
+            each.destination.name: (each.sessions, each.pending_deletions)
+            for each in list_destinations(home, read_deleted(home.records))
+        }
 
     await awaited(str(expected), lambda: counts() == expected)
 

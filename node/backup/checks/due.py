@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from node.backup.checks.results import is_check_due
-from node.backup.last_run import load_backup_status
-from node.backup_destinations.presence import backup_targets, connected_disks
+from node.backup_destinations.outcomes import load_backup_status
+from node.backup_destinations.registry import backup_targets, connected_disks
 
 if TYPE_CHECKING:
     from node.home.settings import Config

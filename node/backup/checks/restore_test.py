@@ -15,9 +15,7 @@ from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.results import CheckScope
 from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.last_run import save_check, update_backup_status
 from node.backup.options import BackupOptions
-from node.backup.receipts import complete_sessions, limit_receipt
 from node.backup.restores.restore import (
     ChunkLocator,
     RestoredRecords,
@@ -27,7 +25,6 @@ from node.backup.restores.restore import (
 )
 from node.backup.runs.recordings import FaultReport
 from node.backup.source import BackupSource
-from node.backup.storage.inventory import fetch_piece
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.storage.vaults import OpenedSeries, has_vault
@@ -35,8 +32,9 @@ from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.cache import DAMAGED
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.marker import DestinationKey, recognize
-from node.backup_destinations.receipts import load_receipt, save_receipt
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup_destinations.outcomes import save_check, update_backup_status
+from node.backup_destinations.registry import confirm_sessions, limit_receipt
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home
@@ -126,7 +124,7 @@ class RestoreTest:
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 limit_receipt(paths.state, self.key, ())
-                if known.marker_id() is not None:  # else the name may be mistyped
+                if known.destination.marker:  # else the name may be mistyped
                     self._read_back.abandon()
                     self._record("no snapshot was found")
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
@@ -145,7 +143,8 @@ class RestoreTest:
             limit_receipt(paths.state, self.key, restorable)
             self._record(next(iter(self._faults.messages()), ""))
             if not self._faults.count:
-                self._record_success(restorable, made.at)
+                update_backup_status(paths.state, self.key, drilled=made.at)
+                confirm_sessions(paths.state, self.key, restorable)
                 if listing and self._is_daily:
                     known.save_listing(listing)
         return replace(made, faults=tuple(self._faults.messages()))
@@ -204,26 +203,19 @@ class RestoreTest:
         with reporting_failure(paths.root, "backup-coverage", "the progress of a backup check cannot be saved"):
             self._read_back.save(fault, repaired, self._store.received)
 
-    def _record_success(self, restorable: frozenset[SessionId], snapshot_at: Millis) -> None:
-        """Also count the sessions that were withdrawn while the destination's disk was not mounted."""
-        state = self._source.paths.state
-        update_backup_status(state, self.key, drilled=snapshot_at)
-        if (receipt := load_receipt(state, self.key)) is not None:
-            save_receipt(state, replace(receipt, complete=restorable & receipt.present))
-
     def _restorable(self, copied: Reader, records: RestoredRecords) -> frozenset[SessionId]:
         """Return the complete sessions. Report the others, unless a fault explains them."""
         if not self._faults.count and (lacking := self._lacking(copied, records)):
             count = format_count(len(lacking), "session has", "sessions have")
             self._faults.add(f"{count} lost records or a chunk of the wrong size")
-        return complete_sessions(copied, self._locator.is_intact)
+        return self._locator.complete_sessions(copied)
 
     def _lacking(self, copied: Reader, records: RestoredRecords) -> set[SessionId]:
         """Return the sessions that should be complete and are not."""
         if not records.with_recordings:
             return set()
         closed = sessions_in(copied, "manifests") - sessions_in(copied, DELETIONS)
-        return closed - complete_sessions(copied, self._locator.is_intact)
+        return closed - self._locator.complete_sessions(copied)
 
     def _check_keys(self) -> None:
         if lacks_vault(self._source, self._held, self._store):

@@ -5,8 +5,9 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from consensus.ids import Millis
-from node.backup.last_run import DAY_MS, load_backup_status, load_failed_checks
+from node.backup.last_run import DAY_MS
 from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.outcomes import load_backup_status, load_failed_checks
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
 from node.text.console import format_count, format_time

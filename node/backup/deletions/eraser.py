@@ -20,14 +20,15 @@ from node.backup.deletions.old_versions import find_in_old_versions
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_tombstones, with_records
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.inventory import fetch_piece, manifest_digest
+from node.backup.storage.inventory import manifest_digest
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.reserve import release_reserve
 from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.workers import as_finished
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup_destinations.registry import possibly_stored
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.queries import DELETIONS
@@ -179,7 +180,7 @@ class DestinationEraser:
             self._sweep(series)
         if self.obstacle:
             return
-        removed = self._known.possibly_stored(self._rewriter.tombstones)
+        removed = possibly_stored(self._known.state, self._known.key, self._rewriter.tombstones)
         self.in_old_versions = find_in_old_versions(self._store, self.catalog.series, self._known, removed)
         self.erased = frozenset(self._rewriter.tombstones) - self.in_old_versions
         if not self.held:

@@ -9,16 +9,23 @@ from typing import Final
 from consensus.ids import Millis, SessionId
 from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.receipts import write_receipt
-from node.backup.source import BackupPaths
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup_destinations.cache import DestinationCache, check_access
+from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.destination import Destination
 from node.backup_destinations.local_lock import BackupRunningError, erasure_lock
 from node.backup_destinations.marker import DestinationKey, identify
-from node.backup_destinations.presence import all_destinations
-from node.backup_destinations.receipts import BackupReceipt, load_receipt, unrecorded_backup_time, withdraw_sessions
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import (
+    all_destinations,
+    check_access,
+    load_receipt,
+    pending_deletions,
+    unrecorded_backup_time,
+    withdraw_sessions,
+    write_receipt,
+)
 from node.backup_destinations.repository import SnapshotSeries
 from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
@@ -104,7 +111,7 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
         if not reader.count(DELETIONS):
             return []
         if is_trial(home.backups):
-            kept = ((each, _possibly_stored(home.backups, each, reader)) for each in all_destinations(home.backups))
+            kept = ((each, _owed(home.backups, each, reader)) for each in all_destinations(home.backups))
             return [
                 DestinationErasure(each, left, "this is a trial restore", UNTIL_REPLACED) for each, left in kept if left
             ]
@@ -113,7 +120,7 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
         # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
         for each in all_destinations(home.backups):
             if each.key not in results:
-                remaining = _possibly_stored(home.backups, each, reader)
+                remaining = _owed(home.backups, each, reader)
                 reason = "another backup is in its place" if each.is_bucket else "its disk is not connected"
                 results[each.key] = DestinationErasure(each, remaining, reason, _UNTIL_REACHED, is_temporary=True)
     return [result if result.remaining else DestinationErasure(result.destination) for result in results.values()]
@@ -121,7 +128,7 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
 
 def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestination) -> DestinationErasure:
     paths = BackupPaths.of(home)
-    result = DestinationErasure(known.destination, _possibly_stored(paths.state, known.destination, reader))
+    result = DestinationErasure(known.destination, _owed(paths.state, known.destination, reader))
     if known.destination.is_retired and not result.remaining:
         return result
     try:
@@ -137,13 +144,8 @@ def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestinati
         return replace(result, reason=str(error), until=_UNTIL_REACHED, is_temporary=True)
 
 
-def _possibly_stored(state: Path, destination: Destination, reader: Reader) -> frozenset[SessionId]:
-    """Return the deleted sessions that a destination may hold, as far as this node knows without asking it."""
-    deleted = frozenset(sessions_in(reader, DELETIONS))
-    if (receipt := load_receipt(state, destination.key)) is not None:
-        return deleted & receipt.present
-    is_used = any(each.key == destination.key and not each.is_new for each in all_destinations(state))
-    return deleted if is_used else frozenset()
+def _owed(state: Path, destination: Destination, reader: Reader) -> frozenset[SessionId]:
+    return pending_deletions(state, destination.key, sessions_in(reader, DELETIONS))
 
 
 def _erase(
@@ -160,8 +162,8 @@ def _erase(
     if key.marker_id(store) is None and not any(series.list_snapshots(store) for series in all_series):
         raise UnavailableError("it has none of this node's snapshots: its disk may not be mounted")
     known = DestinationCache(paths, store)
-    identify(paths.state, secrets, store, known)
-    before = DestinationErasure(known.destination, _possibly_stored(paths.state, known.destination, reader))
+    identify(known, secrets)
+    before = DestinationErasure(known.destination, _owed(paths.state, known.destination, reader))
     receipt = load_receipt(paths.state, known.key)
     append_only |= known.destination.append_only or (receipt is not None and receipt.append_only)
     locks = DestinationLocks(store, key, known, append_only=append_only)

@@ -1,18 +1,17 @@
 """Removing snapshots and stale locks at the owner's request."""
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from consensus.ids import Millis
 from node.backup.deletions.prune import Pruner
-from node.backup.receipts import limit_receipt
-from node.backup.source import BackupPaths
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.marker import DestinationKey, identify, recognize
-from node.backup_destinations.receipts import load_receipt, save_receipt
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.registry import limit_receipt, rewind_receipt
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.exits import UsageError
 from node.home.trial_restore import refuse_in_trial
@@ -53,7 +52,7 @@ def forget(
         if not any(key_series.list_snapshots(store) for key_series in series):
             limit_receipt(paths.state, known.key, ())
             raise no_snapshot(SnapshotCatalog(store, series))
-        identify(paths.state, secrets, store, known)
+        identify(known, secrets)
         with locks.writing():
             catalog = SnapshotCatalog(store, series)  # not from the cache: the snapshot that stays must be readable
             named = {name for wanted in ids for name in catalog.find_by_id(wanted)}
@@ -81,7 +80,8 @@ def forget(
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
-            _update_receipt(paths, known.key, catalog, going, pruner.coverage)
+            staying = [snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going]
+            rewind_receipt(paths.state, known.key, staying, pruner.coverage.inventory.closed())
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
             kept += _sweep(pruner, store, affected, forced=series if force else unreadable)
@@ -112,17 +112,6 @@ def _last_with_holds(catalog: SnapshotCatalog, secrets: Secrets, going: Collecti
                 "hold: --force removes it anyway"
             )
     return kept
-
-
-def _update_receipt(
-    paths: BackupPaths, key: str, catalog: SnapshotCatalog, going: Collection[str], newest: Coverage
-) -> None:
-    """If the snapshot that the receipt describes is about to go, promise only what the newest remaining one has."""
-    receipt = load_receipt(paths.state, key)
-    staying = [snapshot.copy.at for name, snapshot in catalog.readable.items() if name not in going]
-    if receipt is not None and receipt.made not in staying:
-        complete = receipt.complete & newest.inventory.closed()
-        save_receipt(paths.state, replace(receipt, made=staying[-1], complete=complete))
 
 
 def _remaining(catalog: SnapshotCatalog, named: Collection[str]) -> tuple[list[StoredSnapshot], StoredSnapshot]:

@@ -7,13 +7,13 @@ from pathlib import Path
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.prune import Pruner
 from node.backup.storage.contents import RECORD
-from node.backup.storage.inventory import Coverage, fetch_piece
+from node.backup.storage.inventory import Coverage
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.receipts import withdraw_sessions
-from node.backup_destinations.repository import ObjectChangedError
+from node.backup_destinations.registry import withdraw_sessions
+from node.backup_destinations.repository import ObjectChangedError, fetch_piece
 from node.store.reading import Reader
 
 

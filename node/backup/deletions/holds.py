@@ -12,10 +12,9 @@ from typing import Final
 
 from consensus.ids import Millis, SessionId
 from node.backup.storage.contents import record_key, rows_in, split_record_key
-from node.backup.storage.inventory import fetch_piece
 from node.backup.storage.snapshots import StoredSnapshot
 from node.backup.storage.workers import in_order
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.annotations import body_rows, read_index

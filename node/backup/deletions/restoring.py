@@ -11,10 +11,10 @@ from node.backup.deletions.holds import HeldSession, read_holds, with_holds
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone
 from node.backup.storage.contents import record_key, rows_in, split_record_key
-from node.backup.storage.inventory import SessionInventory, fetch_piece
+from node.backup.storage.inventory import SessionInventory
 from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.workers import in_order
-from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import DELETIONS
 from node.wallet.vault import Secrets

@@ -16,10 +16,10 @@ from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.backup.deletions.tombstones import Tombstone
 from node.backup.storage.contents import FILE, RECORD, PieceWriter, pack_rows, record_key, rows_in, split_record_key
-from node.backup.storage.inventory import ENTRY, SessionInventory, fetch_piece
+from node.backup.storage.inventory import ENTRY, SessionInventory
 from node.backup.storage.snapshots import StoredSnapshot
 from node.backup.storage.workers import in_order
-from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions import parts, summaries
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING

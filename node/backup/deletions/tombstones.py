@@ -13,10 +13,10 @@ from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import Most, Size, pack, unpack
 from node.backup.storage.contents import pack_rows, record_key, rows_in
-from node.backup.storage.inventory import fetch_piece, manifest_digest
+from node.backup.storage.inventory import manifest_digest
 from node.backup.storage.workers import in_order
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import DELETIONS
 from node.store.reading import Reader

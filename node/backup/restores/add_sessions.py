@@ -14,21 +14,22 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from node.backup.calls import IMPORT_RECORDS
 from node.backup.deletions.restoring import read_for_restore
-from node.backup.last_run import load_failed_checks
-from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator, create_parents
 from node.backup.restores.session_rows import MissingRows
-from node.backup.source import BackupPaths
 from node.backup.storage.contents import pack_rows, path_from_key
 from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.origin import read_origin
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.storage.workers import ProgressCallback, as_finished
+from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.local_lock import erasure_lock
-from node.backup_destinations.marker import DestinationKey, recognize, register
-from node.backup_destinations.receipts import BackupReceipt, load_receipt
+from node.backup_destinations.marker import DestinationKey, register
+from node.backup_destinations.outcomes import load_failed_checks
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import load_receipt, write_receipt
 from node.backup_destinations.repository import ObjectChangedError
 from node.control.declaration import NoFields
 from node.exits import UnavailableError, explain_os_errors
@@ -171,8 +172,8 @@ class _Addition:
     def _remember(self, snapshot: StoredSnapshot, rows: MissingRows, earlier: list[str]) -> BackupReceipt:
         """Record that the destination has these sessions, so that `delete` names it and reaches it."""
         paths = BackupPaths.of(self._home)
-        known = recognize(paths, self._secrets, self._store)
-        register(paths.state, self._secrets, self._store, known, rows.destinations)
+        known = DestinationCache(paths, self._store)
+        register(known, self._secrets, rows.destinations)
         known.inherit(sorted(known.lineage().union(earlier) - known.written_snapshots()))
         receipt = load_receipt(paths.state, known.key) or BackupReceipt(
             known.key,
@@ -188,7 +189,7 @@ class _Addition:
     def _confirm(self, receipt: BackupReceipt, rows: MissingRows, *, skipped: set[SessionId]) -> None:
         """Count the snapshot's complete sessions as backed up, but none that a failed check may have withdrawn."""
         with open_for_reading(self._home.records) as reader:
-            complete = complete_sessions(reader, self._locator.is_intact) & rows.inventory.closed()
+            complete = self._locator.complete_sessions(reader) & rows.inventory.closed()
         if receipt.key in load_failed_checks(self._home.backups):
             complete = complete.intersection(rows.sessions)
         complete = receipt.complete | (complete - skipped - rows.deleted)

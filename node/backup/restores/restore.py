@@ -16,14 +16,12 @@ from typing import Final
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Digest
+from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
-from node.backup.receipts import complete_sessions, write_receipt
 from node.backup.restores.target import check_vault, prepare_target
 from node.backup.runs.recordings import FaultReport
-from node.backup.source import BackupPaths
 from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key
 from node.backup.storage.inventory import END, WITH_RECORDINGS
 from node.backup.storage.listing import list_chunks
@@ -33,8 +31,9 @@ from node.backup.storage.vaults import OpenedSeries
 from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.cache import DAMAGED, DestinationCache
 from node.backup_destinations.marker import DestinationKey, register
-from node.backup_destinations.presence import key_at
-from node.backup_destinations.receipts import BackupReceipt, load_receipt, save_receipt
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import key_at, mark_append_only, write_receipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors, reason
 from node.home.data_directory import Home
@@ -119,6 +118,13 @@ class ChunkLocator:
         """Return whether a chunk of this size is stored whole and is not known to be damaged."""
         return file not in self.damaged and any(stored == size + RecordKey.OVERHEAD for _, stored in self.locate(file))
 
+    def complete_sessions(self, reader: Reader) -> frozenset[SessionId]:
+        """Return the closed sessions that have all their records, and whose chunks are all intact."""
+        chunks = ((key[0], unpack(Row, value).chunk) for key, value in reader.scan("chunks"))
+        lacking = {session for session, chunk in chunks if not self.is_intact(chunk.file, chunk.size)}
+        lacking.update(sessions_missing_records(reader))
+        return frozenset(sessions_in(reader, "manifests")).difference(sessions_in(reader, DELETIONS), lacking)
+
     def size(self, file: Digest) -> int | None:
         """Return the size of a chunk's object, or None if no series has one."""
         return next((size for _, size in self.locate(file)), None)
@@ -163,11 +169,8 @@ def restore_home(
         warn(warning)
     with explain_os_errors(f"{target.backups} cannot be written"):
         answer_trial(target.backups, replaces_original=request.replaces_original)
-    if (
-        request.append_only
-        and (receipt := load_receipt(target.backups, key_at(target.backups, store.title))) is not None
-    ):
-        save_receipt(target.backups, replace(receipt, append_only=True))
+    if request.append_only:
+        mark_append_only(target.backups, key_at(target.backups, store.title))
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
     return choice, restored
@@ -235,10 +238,10 @@ def restore(
                 count = reader.count("sessions")
                 lost = sorted(f"records of session {one.hex()} are lost" for one in sessions_missing_records(reader))
                 result = replace(result, sessions=count, deleted=count - len(present), faults=(*result.faults, *lost))
-                receipt = replace(receipt, complete=complete_sessions(reader, locator.is_intact), present=present)
+                receipt = replace(receipt, complete=locator.complete_sessions(reader), present=present)
         known = DestinationCache(BackupPaths.of(home), backend)
         # The settings may name this destination, and its first automatic backup must not fill an empty mount point.
-        register(home.backups, opened.secrets, backend, known)
+        register(known, opened.secrets)
         write_receipt(BackupPaths.of(home), backend, replace(receipt, key=known.key))
         damaged = (series.chunk(file) for file in locator.damaged for series, _ in locator.locate(file))
         known.save_note(DAMAGED, sorted(damaged))

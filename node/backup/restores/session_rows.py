@@ -11,7 +11,8 @@ from consensus.records import unpack
 from node.backup.deletions.rewriting import SEALED_FILE, SESSION_FILE, session_of
 from node.backup.storage.contents import FILE, RECORD, path_from_key, record_key, split_record_key
 from node.backup.storage.inventory import END, WITH_RECORDINGS, SessionInventory
-from node.backup_destinations.destination import NAMED_DESTINATIONS, Destination, parse_destinations
+from node.backup_destinations.destination import Destination, parse_destinations
+from node.backup_destinations.registry import NAMED_DESTINATIONS
 from node.sessions import parts
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.catalog_rows import CATALOG

@@ -4,19 +4,16 @@ from pathlib import Path
 
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.source import BackupPaths
 from node.backup.storage.snapshots import snapshot_id
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.receipts import load_receipt, load_receipts, possible_copies
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.registry import load_receipts, possible_copies, possibly_stored
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors
 from node.home.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
 from node.objectstore.backends import ObjectStore
-from node.sessions.deletions.queries import DELETIONS
+from node.sessions.deletions.queries import read_deleted
 from node.sessions.local import LocalSessions
-from node.sessions.read_home import open_for_reading
-from node.sessions.records import sessions_in
-from node.store.reading import has_store
 from node.wallet.vault import Secrets
 
 
@@ -47,12 +44,11 @@ def check_may_back_up(state: Path, eraser: DestinationEraser, known: Destination
     if not originals:
         return
     deleted = eraser.deleted() - eraser.stored.tombstones.keys()
-    receipt = load_receipt(state, known.key)
     if is_declared_trial(state):
         raise DeclaredTrialError(eraser.catalog.store.title)
     if snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
         obstacle = "the original has a newer snapshot there, whose sessions `lucid-node backup add-sessions` adds"
-    elif deleted and (receipt is None or deleted & receipt.present):
+    elif possibly_stored(state, known.key, deleted):
         obstacle = "it has deleted sessions that the backup still holds"
     else:
         return
@@ -68,12 +64,9 @@ def _refusal(title: str, obstacle: str) -> str:
 
 def withheld_deletions(local: LocalSessions) -> set[SessionId]:
     """Return the sessions that the end of a trial would erase from backups. Raises CommandError."""
-    if not is_trial(local.backups) or not has_store(local.records.store):
-        return set()
-    with open_for_reading(local.records) as reader:
-        deleted = sessions_in(reader, DELETIONS)
+    deleted = read_deleted(local.records) if is_trial(local.backups) else set()
     copies = possible_copies(local.backups, load_receipts(local.backups), deleted)
-    return {session for receipt in copies for session in deleted & receipt.present}
+    return {session for receipt in copies for session in receipt.present}
 
 
 def replace_original(state: Path) -> None:

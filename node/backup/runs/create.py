@@ -19,18 +19,16 @@ from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.freeing import erase_without_snapshot, prune_without_snapshot
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all
-from node.backup.destinations.absence import refuse_empty_mount_point
-from node.backup.last_run import save_check, update_backup_status
+from node.backup.last_run import describe_deleted_elsewhere
 from node.backup.options import BackupOptions, includes_recordings
-from node.backup.receipts import write_receipt
 from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.runs.surveys import SurveyCache
 from node.backup.runs.tables import TableWriter, listing_writer
-from node.backup.source import BackupPaths, BackupSource
+from node.backup.source import BackupSource
 from node.backup.storage.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.inventory import Coverage, SessionInventory, fetch_piece
+from node.backup.storage.inventory import Coverage, SessionInventory
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
 from node.backup.storage.origin import write_origin
@@ -38,13 +36,29 @@ from node.backup.storage.reserve import keep_reserve
 from node.backup.storage.snapshots import StoredSnapshot
 from node.backup.storage.vaults import store_vault
 from node.backup.storage.workers import ProgressCallback, as_finished
-from node.backup_destinations.cache import DAMAGED, DestinationCache, destination_files, mark_old_passphrase
+from node.backup_destinations.cache import DAMAGED, DestinationCache, mark_old_passphrase
+from node.backup_destinations.connection import refuse_empty_mount_point
 from node.backup_destinations.destination import Destination
 from node.backup_destinations.local_lock import BackupRunningError, backup_lock
 from node.backup_destinations.marker import DestinationKey, identify
-from node.backup_destinations.presence import key_at
-from node.backup_destinations.receipts import BackupReceipt, describe_deleted_elsewhere, load_receipt, save_receipt
-from node.backup_destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
+from node.backup_destinations.outcomes import save_check, update_backup_status
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import (
+    destination_files,
+    expect_sessions,
+    key_at,
+    load_receipt,
+    write_receipt,
+)
+from node.backup_destinations.repository import (
+    OVERHEAD,
+    HomeCopy,
+    ObjectChangedError,
+    SnapshotSeries,
+    fetch_piece,
+    select_retained,
+)
 from node.exits import CommandError, UnavailableError, reason
 from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
@@ -175,7 +189,7 @@ def back_up(
         reader = stack.enter_context(open_for_reading(stored)) if has_records else None
         if options.init:
             refuse_empty_mount_point(paths, store)
-        warnings = identify(paths.state, secrets, store, known, init=options.init)
+        warnings = identify(known, secrets, init=options.init)
         stack.enter_context(locks.writing())
         new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
         may_free = not options.append_only and may_erase_elsewhere(paths.state)
@@ -311,10 +325,7 @@ class _BackupRun:
         present = frozenset(map(SessionId, inventory.sessions))
         if receipt is None:
             return present if self._catalog.names() else present - self._deleted
-        present = receipt.present | (present - self._deleted)
-        if present != receipt.present:
-            save_receipt(self._paths.state, replace(receipt, present=present))
-        return present
+        return expect_sessions(self._paths.state, receipt, present - self._deleted)
 
     def _write_receipt(
         self, inventory: SessionInventory, recordings: RecordingBackup, present: frozenset[SessionId]

@@ -12,10 +12,10 @@ from consensus.errors import LucidError
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.backup.runs.surveys import SAVED_FROM_CHUNKS, SavedSurvey
-from node.backup.source import BackupPaths
 from node.backup.storage.contents import PieceWriter, file_key
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.workers import as_finished
+from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
 from node.exits import reason
 from node.home import mounts

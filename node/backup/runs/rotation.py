@@ -4,7 +4,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from node.backup.last_run import update_backup_status
 from node.backup.options import BackupOptions, options_from_config
 from node.backup.restores.trial import DeclaredTrialError
 from node.backup.runs.create import BackupResult, back_up_and_record
@@ -12,8 +11,9 @@ from node.backup.source import BackupSource
 from node.backup.storage.workers import ProgressCallback
 from node.backup_destinations.connection import destination_warnings
 from node.backup_destinations.local_lock import BackupRunningError
-from node.backup_destinations.presence import key_at
-from node.backup_destinations.settings import connected_destinations, open_known, remember_destination
+from node.backup_destinations.outcomes import update_backup_status
+from node.backup_destinations.registry import key_at, remember_destination
+from node.backup_destinations.settings import connected_destinations, open_known
 from node.exits import CommandError, UnavailableError, reason
 from node.files.state_file import FileChecks
 from node.home.data_directory import Home

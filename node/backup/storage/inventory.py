@@ -18,9 +18,8 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.backup.storage.contents import RECORD, PieceWriter, rows_in
-from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
-from node.objectstore.errors import ObjectNotFoundError
 from node.store.rows import decode, encode
 
 ENTRY = b"I"
@@ -170,11 +169,3 @@ class Coverage:
             self._lacking |= lacking
             self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
         return self._results[name]
-
-
-def fetch_piece(series: SnapshotSeries, store: ObjectStore, name: str) -> bytes:
-    """Fetch a piece (a batch of snapshot rows). Raises ObjectChangedError if it is damaged or missing."""
-    try:
-        return series.get(store, name)
-    except ObjectNotFoundError:
-        raise ObjectChangedError(name, store.title, "is missing") from None

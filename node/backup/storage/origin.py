@@ -8,8 +8,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from node.backup.storage.contents import PieceWriter, rows_in
-from node.backup.storage.inventory import fetch_piece
-from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 
 _ORIGIN: Final = b"H"

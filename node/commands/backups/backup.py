@@ -11,7 +11,7 @@ from node.backup.options import options_from_config
 from node.backup.restores.trial import check_may_add
 from node.backup.runs.create import BackupResult, back_up_and_record
 from node.backup.runs.rotation import back_up_connected
-from node.backup.source import BackupPaths, BackupSource
+from node.backup.source import BackupSource
 from node.backup.storage.snapshots import snapshot_id
 from node.backup_destinations.connection import (
     create_directory,
@@ -22,10 +22,8 @@ from node.backup_destinations.connection import (
 )
 from node.backup_destinations.destination import location_of
 from node.backup_destinations.manage import add_destination
-from node.backup_destinations.presence import all_destinations, key_at
-from node.backup_destinations.settings import (
-    remember_destination,
-)
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.registry import all_destinations, key_at, remember_destination
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
 from node.commands.backups.output import progress_reporter, report_same_disk
 from node.commands.backups.reminders import offer_login_start

@@ -15,6 +15,7 @@ from node.backup_destinations.manage import (
 from node.commands.options import CommandParser, logged, not_logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
+from node.sessions.deletions.queries import read_deleted
 from node.text.console import Console, format_count, format_time
 from pipeline.clock import wall_ms
 
@@ -24,7 +25,7 @@ def show_destinations(args: argparse.Namespace, home: Home, console: Console) ->
     del args
     home.check()
     rows = []
-    for status in list_destinations(home):
+    for status in list_destinations(home, read_deleted(home.records)):
         check = check_summary(home.backups, status.destination.key, wall_ms())
         for line in _describe(status, check):
             console.say(line)

@@ -2,9 +2,8 @@
 
 from collections.abc import Callable
 
-from node.backup.receipts import shares_disk
 from node.backup.restores.overview import describe_backups, format_backup
-from node.backup.source import BackupPaths
+from node.backup_destinations.paths import BackupPaths
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.text.console import Console, format_count
@@ -25,7 +24,7 @@ def count_sessions(total: int, deleted: int) -> str:
 
 def report_same_disk(home: Home, store: ObjectStore, console: Console) -> bool:
     """Say so if the backup is on the same disk as the data, and return whether it is."""
-    if same_disk := shares_disk(BackupPaths.of(home), store):
+    if same_disk := BackupPaths.of(home).shares_disk(store):
         console.say("This backup is on the same disk as your data, and would be lost with it.")
     return same_disk
 

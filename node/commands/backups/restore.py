@@ -12,10 +12,7 @@ from node.backup.restores.overview import check_readable
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.backup.storage.snapshots import snapshot_id
 from node.backup.storage.vaults import SeveralBackupsError
-from node.backup_destinations.cache import read_access
-from node.backup_destinations.settings import (
-    remember_destination,
-)
+from node.backup_destinations.registry import read_access, remember_destination
 from node.commands import date_options
 from node.commands.backups.output import count_sessions, print_backups, progress_reporter
 from node.commands.backups.selection import (

@@ -8,16 +8,17 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache, partial, wraps
 
-from node.backup.destinations.absence import AbsentDisk, withdraw_wiped
-from node.backup.last_run import load_backup_status
 from node.backup.restores.overview import check_readable
-from node.backup.source import BackupPaths
 from node.backup.storage.vaults import OpenedSeries, open_series, vault_names
 from node.backup_destinations.connection import (
     open_destination,
 )
 from node.backup_destinations.destination import location_of
-from node.backup_destinations.presence import all_destinations, key_at
+from node.backup_destinations.manage import withdraw_wiped
+from node.backup_destinations.outcomes import load_backup_status
+from node.backup_destinations.paths import BackupPaths
+from node.backup_destinations.presence import AbsentDisk
+from node.backup_destinations.registry import all_destinations, key_at
 from node.backup_destinations.repository import SnapshotSeries
 from node.backup_destinations.settings import (
     connected_destinations,

@@ -8,10 +8,11 @@ from consensus.ids import Millis
 from node.backup.deletions.erasure import erasing_afterwards
 from node.backup.deletions.forget import forget, unlock_destination
 from node.backup.options import options_from_config
-from node.backup.source import BackupPaths, BackupSource
+from node.backup.source import BackupSource
 from node.backup.storage.origin import read_origin
 from node.backup.storage.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError
+from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import SnapshotSeries
 from node.commands import date_options
 from node.commands.backups.output import count_sessions, print_backups, progress_reporter, report_same_disk

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Callable
 
-from node.backup_destinations.destination import load_destinations
+from node.backup_destinations.registry import load_destinations
 from node.commands.library.session_filters import add_filters, has_filters, is_changeable, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.exits import DONE, NotFoundError, UsageError

@@ -4,15 +4,18 @@ The tables are written by node/sessions/deletions/deletion, node/sessions/deleti
 node/sessions/storage/orphans.
 """
 
+from contextlib import nullcontext
 from typing import Final
 
 from consensus.encoding import decode
 from consensus.ids import SessionId
+from node.home.layout import RecordPaths
 from node.sessions.calls import SessionRow
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, sessions_in
 from node.store import Store
-from node.store.reading import Reader
+from node.store.reading import Reader, has_store
 from node.text.console import format_count, size
 from pipeline.proofs.deletion import Deletion, read_deletion
 
@@ -31,6 +34,12 @@ def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
     """Return the deletion of a session, or None if it is not deleted."""
     signed = reader.get(DELETIONS, (session,))
     return None if signed is None else read_deletion(signed)
+
+
+def read_deleted(paths: RecordPaths) -> set[SessionId]:
+    """Return the deleted sessions of a data directory, which may have no store yet. Raises CommandError."""
+    with open_for_reading(paths) if has_store(paths.store) else nullcontext() as reader:
+        return sessions_in(reader, DELETIONS)
 
 
 def due_sessions(reader: Reader) -> set[SessionId]:

@@ -1,15 +1,13 @@
 """What remains of deleted sessions, where, and until when. Finding that out needs no keys."""
 
-import os
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.ids import SessionId
-from node.backup_destinations.destination import cache_folder
-from node.backup_destinations.receipts import load_receipts, possible_copies
+from node.backup_destinations.registry import keeps_old_versions, load_receipts, possible_copies
 from node.home.trial_restore import REPLACE_COMMAND, UNTIL_REPLACED, is_restored, is_trial
-from node.objectstore.versions import UNTIL_EXPIRED, VERSIONING_NOTE
+from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions import parts
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
@@ -65,7 +63,7 @@ def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator
     for receipt in possible_copies(backup_state, load_receipts(backup_state), sessions):
         if receipt.append_only:
             yield Remainder("append_only", ENCRYPTED_COPY, receipt.label, "until this append-only backup is pruned")
-        elif os.path.exists(cache_folder(backup_state, receipt.key) / f"{VERSIONING_NOTE}.json"):
+        elif keeps_old_versions(backup_state, receipt.key):
             yield Remainder("backup", ENCRYPTED_COPY, receipt.label, f"until {UNTIL_EXPIRED}", versioned=True)
         else:
             yield Remainder(

@@ -9,23 +9,19 @@ from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments, BackupsResult
 from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summary
-from node.backup.last_run import (
-    SCRUB,
-    incomplete_warning,
-    load_failed_checks,
-    load_overdue_warning,
-    load_shown_status,
-)
+from node.backup.last_run import incomplete_warning, load_overdue_warning, load_shown_status
 from node.backup.options import effective_config
 from node.backup_destinations.cache import read_cached_snapshots
 from node.backup_destinations.manage import DestinationStatus, list_destinations
-from node.backup_destinations.presence import backup_targets
+from node.backup_destinations.outcomes import SCRUB, load_failed_checks
+from node.backup_destinations.registry import backup_targets
 from node.backup_destinations.repository import HomeCopy
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status
 from node.home.data_directory import Home
 from node.jobs.start_at_login import login_start
+from node.sessions.deletions.queries import read_deleted
 from node.sessions.protection import ProtectionTotals
 from node.sessions.storage.own_lease import OwnLease
 from node.web.accounts import Scope
@@ -79,7 +75,7 @@ def backups(home: Home) -> _BackupsView:
     return {
         "to": configured,
         "made": account.made,
-        "destinations": [_view_of(home, each) for each in list_destinations(home)],
+        "destinations": [_view_of(home, each) for each in list_destinations(home, read_deleted(home.records))],
         "job": job,
         "protection": status["protection"],
         "lease": status["lease"],

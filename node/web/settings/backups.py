@@ -13,10 +13,10 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments
-from node.backup_destinations.cache import read_access
 from node.backup_destinations.connection import create_directory, probe_destination
 from node.backup_destinations.destination import is_bucket, location_of
 from node.backup_destinations.manage import add_destination, rename_destination, retire_destination
+from node.backup_destinations.registry import read_access
 from node.backup_destinations.settings import connected_destinations, known_destinations, open_known
 from node.control.client import memory_file
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors

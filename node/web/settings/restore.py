@@ -9,8 +9,7 @@ from fastapi.responses import Response
 
 from node.backup.restores.add_sessions import AddedSessions, add_sessions
 from node.backup.restores.trial import replace_original, withheld_deletions
-from node.backup_destinations.cache import read_access
-from node.backup_destinations.settings import remember_destination
+from node.backup_destinations.registry import read_access, remember_destination
 from node.home.data_directory import Home
 from node.home.trial_restore import is_trial
 from node.sessions.local import LocalSessions

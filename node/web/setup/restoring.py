@@ -16,8 +16,8 @@ from node.backup.restores.restore import BackupRestoreResult, RestoreRequest, re
 from node.backup.restores.target import check_target, open_with_own_keys
 from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError, open_series
 from node.backup_destinations.connection import open_destination
+from node.backup_destinations.registry import remember_destination
 from node.backup_destinations.repository import SnapshotSeries
-from node.backup_destinations.settings import remember_destination
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home

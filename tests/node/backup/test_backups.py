@@ -12,11 +12,12 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.backup.last_run import load_backup_status, overdue_warning
+from node.backup.last_run import overdue_warning
 from node.backup.options import BackupOptions
 from node.backup.restores.restore import OpenedSeries, restore
 from node.backup.runs.create import back_up
 from node.backup.source import BackupSource
+from node.backup_destinations.outcomes import load_backup_status
 from node.backup_destinations.repository import HomeCopy, SnapshotSeries, select_retained
 from node.cli import main
 from node.home.data_directory import Home

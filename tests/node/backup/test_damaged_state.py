@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from node.backup.last_run import load_backup_status
+from node.backup_destinations.outcomes import load_backup_status
 from node.cli import main
 from node.health.check_home import all_records, check_state_files, vault_file
 from node.health.monitor import check_once

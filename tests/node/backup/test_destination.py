@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 
 from node.backup.runs import create, recordings
-from node.backup.source import BackupPaths
 from node.backup.storage import listing
 from node.backup_destinations.local_lock import backup_lock
+from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit

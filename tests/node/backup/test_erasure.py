@@ -17,7 +17,7 @@ from consensus.records import pack
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.runs import create
 from node.backup.storage.contents import rows_in
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.registry import load_receipts
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore

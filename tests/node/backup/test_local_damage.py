@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from node.backup.last_run import SCRUB, save_check
-from node.backup.source import BackupPaths
 from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.outcomes import SCRUB, save_check
+from node.backup_destinations.paths import BackupPaths
 from node.files.failures import kind_of, load_failures
 from node.health.check_home import check_state_files, records_and_redo_log
 from node.search import indexer

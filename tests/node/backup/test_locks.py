@@ -11,11 +11,12 @@ import pytest
 
 from node.backup.options import BackupOptions
 from node.backup.runs.create import back_up
-from node.backup.source import BackupPaths, BackupSource
+from node.backup.source import BackupSource
 from node.backup.storage import locks
 from node.backup.storage.locks import DestinationLocks, LockedError, LockLostError
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.marker import DestinationKey
+from node.backup_destinations.paths import BackupPaths
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine, files_in

@@ -15,7 +15,7 @@ from node.backup.checks.results import CheckScope, check_summary, is_check_due, 
 from node.backup.last_run import DAY_MS
 from node.backup.options import BackupOptions
 from node.backup.source import BackupSource
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.registry import load_receipts
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore, store_at
 from node.wallet.vault import seal_vault

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from node.backup.storage.inventory import SessionInventory
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.registry import load_receipts
 from node.health.check_home import records
 from node.store import Delete
 from node.store.reading import read_only

@@ -8,9 +8,8 @@ import pytest
 
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.runs.rotation import back_up_connected
-from node.backup_destinations.destination import FILE_NAME
 from node.backup_destinations.manage import add_destination
-from node.backup_destinations.presence import all_destinations, backup_targets, connected_disks
+from node.backup_destinations.registry import FILE_NAME, all_destinations, backup_targets, connected_disks
 from node.health.check_home import check_backup
 from node.health.status import protection_status
 from node.home import disks

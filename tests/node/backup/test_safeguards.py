@@ -3,7 +3,7 @@
 import pytest
 
 from node.backup.restores.target import prepare_target
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.registry import load_receipts
 from node.health.check_home import check_backup, records, records_and_redo_log
 from node.sessions.deletions.queries import DUE
 from node.store import Put

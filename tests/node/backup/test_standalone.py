@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from node.backup.options import effective_config
-from node.backup_destinations.receipts import load_receipts
+from node.backup_destinations.registry import load_receipts
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
 pytestmark = pytest.mark.component

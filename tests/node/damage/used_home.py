@@ -22,7 +22,7 @@ from consensus.signing import KeyPair
 from node.access.devices import set_mark
 from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.alerts import Alert, queue_alert
-from node.backup.last_run import save_check
+from node.backup_destinations.outcomes import save_check
 from node.files.failures import report_failure
 from node.health.monitor import check_once
 from node.home.data_directory import Home

@@ -11,9 +11,9 @@ import pytest
 from trio.to_thread import run_sync
 
 from consensus.ids import Millis
-from node.backup.last_run import BackupAccount, save_backup_status
 from node.backup.passphrase import replace_passphrase
 from node.backup_destinations.cache import mark_old_passphrase
+from node.backup_destinations.outcomes import BackupAccount, save_backup_status
 from node.backup_destinations.settings import connected_destinations
 from node.control.client import NoDaemonError
 from node.jobs.start_at_login import login_start

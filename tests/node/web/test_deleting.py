@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from consensus.ids import Millis, SessionId
-from node.backup_destinations.receipts import BackupReceipt, save_receipt
+from node.backup_destinations.receipts import BackupReceipt
+from node.backup_destinations.registry import save_receipt
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.deletions.deletion import SessionDeleter

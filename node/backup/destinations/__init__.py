@@ -1,1 +1,0 @@
-"""What a backup destination holds: its marker, locks, vaults, snapshots and chunks."""
