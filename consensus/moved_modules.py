@@ -143,6 +143,7 @@ node.jobs -> node.jobs: command_line=requests
 node.libp2p -> node.libp2p: reception=swarm
 node.libp2p -> node.testbed.doubles: memory=memory_swarm pipes
 node.net -> node.net: telling=event_queue
+node.overlay -> node.overlay: bounded_protobuf=protobufs
 node.overlay -> node.overlay.consensus: agreement claims clocks witness_frames witnessing
 node.overlay -> node.overlay.feeds: advert entries logs pen=own_log ranges reconcile reconcile_frames shelf=log_set
 node.overlay -> node.overlay.kademlia: answers calls=queries dht holdings=stored_values lookup ours=published routing
@@ -156,6 +157,8 @@ node.overlay.kademlia -> node.overlay.kademlia: meeting_place=rendezvous
 node.overlay.pubsub -> node.overlay.pubsub: turns=large_messages
 node.overlay.replicas -> node.overlay.replica_protocol: host_messages index_pages limits replica_frames
 node.overlay.replicas -> node.overlay.replicas: shares=offers yielding=eviction
+node.overlay.replicas.tenancy -> node.overlay.replicas: corrupt_senders=offers full_members=placement_jobs
+node.overlay.replicas.tenancy -> node.overlay.replicas.tenancy: lease_rows=leases
 node.payouts -> node.payouts.address_requests: request_api request_calls request_files request_rules request_slots
     requests
 node.payouts -> node.payouts.batches: batch batch_api chain_state disburse estimate inbox kyc kyc_list preflight prepare

@@ -123,7 +123,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongodb/",)),
     "google": (
-        "node/overlay/bounded_protobuf.py",
+        "node/overlay/protobufs.py",
         "node/overlay/kademlia/wire.py",
         "node/overlay/protobufs.py",
         "node/libp2p/handshake.py",

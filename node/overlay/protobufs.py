@@ -1,12 +1,17 @@
 """The protobuf messages of libp2p's gossipsub and DHT, as classes built from inline descriptors.
 
+Their decoders share the size and count checks here, each of which raises MalformedError.
+
 Source: libp2p/specs, pubsub/README.md, gossipsub-v1.1.md, gossipsub-v1.2.md, kad-dht/README.md ("RPC messages").
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.message import DecodeError
+
+from consensus.encoding import MalformedError
 
 _SPECS: Final = {
     # `publish` and all strings are declared as bytes, which is the same on the wire.
@@ -64,3 +69,27 @@ RPC: Final = _class("Rpc")
 MESSAGE: Final = _class("Message")
 KAD: Final = _class("Kad")
 KAD_PEER: Final = _class("KadPeer")
+
+
+def parse_protobuf(kind: Any, data: bytes, most: int) -> Any:
+    """Parse a protobuf message of at most `most` bytes."""
+    if len(data) > most:
+        raise MalformedError(f"a protobuf message of {len(data)} bytes exceeds the limit of {most}")
+    try:
+        return kind.FromString(data)
+    except DecodeError as error:
+        raise MalformedError("the data is not a valid protobuf message") from error
+
+
+def check_size(what: str, value: bytes, most: int) -> bytes:
+    """Return `value` if it has at most `most` bytes. `what` names it in the error."""
+    if len(value) > most:
+        raise MalformedError(f"{what} of {len(value)} bytes exceeds the limit of {most}")
+    return value
+
+
+def check_count(what: str, items: Sequence[Any], most: int) -> Sequence[Any]:
+    """Return `items` if there are at most `most`. `what` names them in the error."""
+    if len(items) > most:  # checked before any item is decoded
+        raise MalformedError(f"{len(items)} {what} exceed the limit of {most}")
+    return items

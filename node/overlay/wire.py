@@ -18,8 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.overlay.bounded_protobuf import check_count, check_size, parse_protobuf
-from node.overlay.protobufs import MESSAGE, RPC
+from node.overlay.protobufs import MESSAGE, RPC, check_count, check_size, parse_protobuf
 
 SEQNO_BYTES: Final = 8
 SIGNATURE_BYTES: Final = 64

@@ -15,8 +15,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from consensus.encoding import MalformedError
-from node.overlay.bounded_protobuf import check_count, check_size, parse_protobuf
-from node.overlay.protobufs import KAD, KAD_PEER
+from node.overlay.protobufs import KAD, KAD_PEER, check_count, check_size, parse_protobuf
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,18 +18,21 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from consensus.backoff import doubled
+from consensus.encoding import encode
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED, next_holder, opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import DepositRefused, RepairStarted, Serve, Unplaced, Untimely
+from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
-from node.overlay.replicas.custody import Custody, ReplicateLimits
+from node.overlay.replicas.custody import TABLE, Custody
+from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import valid_receipts
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.full_members import FullMembers
+from node.overlay.rows import RowAccess, RowKey
 
 JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)
@@ -39,6 +42,7 @@ REMINDERS_MAX: Final = 3
 """The maximum repeated offers per job. Each restarts the candidate's timeout."""
 TRANSIENT_REFUSALS: Final = frozenset({OfferAnswer.BUSY, OfferAnswer.NOT_PLACED, OfferAnswer.UNKNOWN})
 """Refusals that usually clear within seconds, once the candidate finishes a transfer or syncs the peer directory."""
+_FULL: Final[RowKey] = ("full",)
 
 
 class _Stage(Enum):
@@ -77,6 +81,41 @@ class _Job:
         self.refused: dict[NodeId, None] = {}
         self.retry = False
         """Whether another attempt may succeed soon, if this one finds no holder."""
+
+
+class FullMembers:
+    """The members that have lately denied space to this node's own chunks.
+
+    A session does not wait for copies beyond the third that only they could store. They are remembered for an era, even
+    if they accept a smaller replica meanwhile, because each change makes the daemon recount all sessions.
+
+        table      key       value
+        replicas   "full"    [[node, epoch of its last refusal], …]
+    """
+
+    def __init__(self, limits: ReplicateLimits, rows: RowAccess) -> None:
+        self._limits = limits
+        self._rows = rows
+
+    def recent(self, slot: int) -> dict[NodeId, int]:
+        """Return the epoch of each member's last refusal, if it is within an era of the slot."""
+        epoch = slot // self._limits.hour_slots
+        members = {}
+        for entry in read_fields(self._rows.get(TABLE, _FULL)):
+            match entry:
+                case [bytes(node), int(refused)] if abs(epoch - refused) <= self._limits.era_hours:
+                    members[NodeId(node)] = refused
+                case _:
+                    pass
+        return members
+
+    def note(self, node: NodeId, slot: int) -> list[Action]:
+        """Record a refusal, at most once in an epoch, and drop the outdated ones."""
+        members, epoch = self.recent(slot), slot // self._limits.hour_slots
+        if self._limits.initial_terms.copies == REPLICAS or members.get(node) == epoch:
+            return []
+        members[node] = epoch
+        return [*self._rows.put(TABLE, _FULL, encode([*members.items()]))]
 
 
 class PlacementJobs:

@@ -22,7 +22,7 @@ from node.overlay.replica_protocol.host_messages import (
     WithdrawChunk,
 )
 from node.overlay.replicas.custody_index import HOLDINGS
-from node.overlay.replicas.tenancy.corrupt_senders import PAUSES_REPAIRS, CorruptSenders
+from node.overlay.replicas.offers import PAUSES_REPAIRS, CorruptSenders
 from node.overlay.rows import walk
 from tests.node.overlay.replica_steps import copies, counted
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
