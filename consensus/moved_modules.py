@@ -150,15 +150,15 @@ node.overlay -> node.overlay.kademlia: answers calls=queries dht holdings=stored
     values
 node.overlay -> node.overlay.pubsub: gossip lazy=lazy_push memory=seen meshes pacing scoring topics
 node.overlay -> node.overlay.replica_protocol: replica_frames
-node.overlay -> node.overlay.replicas: custody inventory placing=placement_jobs replicate standing=receipt_rules
-    taking=offers watching=challenges
+node.overlay -> node.overlay.replicas: custody download_schedule inventory placing=placement_jobs replicate
+    standing=receipt_rules taking=offers watching=challenges
 node.overlay.feeds -> node.overlay.feeds: kept_log=log_set
 node.overlay.kademlia -> node.overlay.kademlia: meeting_place=rendezvous
 node.overlay.pubsub -> node.overlay.pubsub: turns=large_messages
 node.overlay.replicas -> node.overlay.replica_protocol: host_messages index_pages limits replica_frames
 node.overlay.replicas -> node.overlay.replicas: shares=offers yielding=eviction
-node.overlay.replicas.tenancy -> node.overlay.replicas: corrupt_senders=offers full_members=placement_jobs
-node.overlay.replicas.tenancy -> node.overlay.replicas.tenancy: lease_rows=leases
+node.overlay.replicas.tenancy -> node.overlay.replicas: allowances corrupt_senders=offers excess
+    full_members=placement_jobs lease_rows=leases leases reclaim
 node.payouts -> node.payouts.address_requests: request_api request_calls request_files request_rules request_slots
     requests
 node.payouts -> node.payouts.batches: batch batch_api chain_state disburse estimate inbox kyc kyc_list preflight prepare

@@ -21,7 +21,6 @@ from consensus.replicas.deposits import CHALLENGED, Segment, prove_segments
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay import machine
-from node.overlay.download_schedule import AuditDownload, DownloadOutcome, DownloadSchedule
 from node.overlay.replica_protocol.host_messages import (
     Challenged,
     Discard,
@@ -31,6 +30,7 @@ from node.overlay.replica_protocol.host_messages import (
     SegmentsRead,
 )
 from node.overlay.replicas.custody import ReplicateLimits, Signs
+from node.overlay.replicas.download_schedule import AuditDownload, DownloadOutcome, DownloadSchedule
 from node.overlay.replicas.replicate import Replicator
 
 NEIGHBOUR: Final = NodeId(b"the rest of the overlay".ljust(32))

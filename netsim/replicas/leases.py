@@ -30,8 +30,8 @@ from netsim.replicas.population import AT_ONCE, DAY_MS
 from node.overlay.machine import Command, Machine
 from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy, Stored, WithdrawChunk
 from node.overlay.replica_protocol.limits import ReplicateLimits
+from node.overlay.replicas.reclaim import ReplicaReclaimed
 from node.overlay.replicas.register import ERAS_KEPT
-from node.overlay.replicas.tenancy.reclaim import ReplicaReclaimed
 
 MONTH_DAYS: Final = 30
 QUARTER_DAYS: Final = 90

@@ -7,7 +7,7 @@ from consensus.ids import NodeId
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.home.data_directory import Home
 from node.overlay.replicas.custody_index import HOLDINGS, read_owner_bytes
-from node.overlay.replicas.tenancy.excess import Excess
+from node.overlay.replicas.excess import Excess
 from node.sessions.read_home import open_for_reading
 from node.store.reading import has_store
 from node.volunteering.calls import OWNERS, OwnerList, OwnerRow

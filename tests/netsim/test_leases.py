@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from netsim.__main__ import main
-from node.overlay.replicas.tenancy.leases import LeaseRecord
+from node.overlay.replicas.leases import LeaseRecord
 
 Simulate = Callable[..., dict[str, Any]]
 SMALL = ("copies=3", "owners_leaving=40", "disk_chunks=6", "lease_d=40")

@@ -20,12 +20,12 @@ from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, read_held
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.excess import Excess, HandoverState
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
+from node.overlay.replicas.reclaim import Reclaimer
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.excess import Excess, HandoverState
-from node.overlay.replicas.tenancy.reclaim import Reclaimer
 from node.overlay.rows import RowCursor
 
 ENOUGH: Final = 2

@@ -13,6 +13,7 @@ from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Discard, Place, SignedCustody
 from node.overlay.replica_protocol.index_pages import page_prefix
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt
+from node.overlay.replicas.allowances import SharedAllowance
 from node.overlay.replicas.custody import TABLE, Custody, encode_deposit_file, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
@@ -20,7 +21,6 @@ from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.allowances import SharedAllowance
 from node.overlay.rows import RowKey, walk
 
 

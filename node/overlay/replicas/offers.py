@@ -31,13 +31,13 @@ from node.overlay.replica_protocol.replica_frames import (
     encode_transfer_failed,
     reply,
 )
+from node.overlay.replicas.allowances import OwnerAllowances, SpaceRequest
 from node.overlay.replicas.custody import TABLE, Custody, HolderState, incoming_row, read_incoming
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import span
+from node.overlay.replicas.reclaim import Reclaimer
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.allowances import OwnerAllowances, SpaceRequest
-from node.overlay.replicas.tenancy.reclaim import Reclaimer
 
 LEAST_SHARE: Final = 4
 """However large the network is, an owner may fill the capacity divided by this."""

@@ -18,9 +18,9 @@ from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.leases import Leases
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.leases import Leases
 
 
 class Repairs:

@@ -60,16 +60,16 @@ from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.eviction import Evictor
 from node.overlay.replicas.exclusion import Exclusions
 from node.overlay.replicas.inventory import Inventory
+from node.overlay.replicas.leases import Leases
 from node.overlay.replicas.membership import Membership
 from node.overlay.replicas.offers import OfferHandler, Transfer
 from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.reclaim import Reclaimer
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.self_check import SELF_CHECK, SelfCheck
 from node.overlay.replicas.sweep import SWEEP, Sweep
-from node.overlay.replicas.tenancy.leases import Leases
-from node.overlay.replicas.tenancy.reclaim import Reclaimer
 from node.overlay.replicas.withdrawal import Withdrawals
 from node.overlay.rows import RowAccess, RowKey, TransientRows, walk
 

@@ -1,6 +1,6 @@
 """Download audits: a node occasionally fetches a replica as a restore would, and replaces a storage node that fails.
 
-node/overlay/download_schedule.py has the rules, which the simulator shares.
+node/overlay/replicas/download_schedule.py has the rules, which the simulator shares.
 """
 
 from collections.abc import Callable
@@ -14,9 +14,9 @@ from consensus.merkle import SEGMENT, root
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
-from node.overlay.download_schedule import AuditDownload, DownloadOutcome, DownloadSchedule
 from node.overlay.replica_protocol.host_messages import Challenged
 from node.overlay.replica_protocol.limits import Shedding
+from node.overlay.replicas.download_schedule import AuditDownload, DownloadOutcome, DownloadSchedule
 from node.overlay.replicas.inventory import Inventory
 from node.runtime.log import EventLog
 

@@ -7,7 +7,7 @@ from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_terms import describe_lease, lease_ms
 from node.network_spec.timeline import calendar_of
 from node.overlay.replicas.custody import TABLE
-from node.overlay.replicas.tenancy.leases import OWN_RENEWAL, read_own_renewal
+from node.overlay.replicas.leases import OWN_RENEWAL, read_own_renewal
 from node.sessions.records import RowSource
 from node.text.console import format_time
 

@@ -9,9 +9,9 @@ import pytest
 from consensus.ids import Digest, NodeId
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
+from node.overlay.replicas.allowances import OwnerAllowances, SpaceRequest
+from node.overlay.replicas.excess import HandoverState
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.tenancy.allowances import OwnerAllowances, SpaceRequest
-from node.overlay.replicas.tenancy.excess import HandoverState
 from node.overlay.rows import TransientRows
 from tests.node.overlay.replica_steps import OWNER, announce, club, min_replicas, set_quota
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id

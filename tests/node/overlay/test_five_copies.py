@@ -11,7 +11,6 @@ from consensus.replicas.placement import MEMBERS_MAX
 from consensus.replicas.terms import StorageTerms
 from consensus.rewards.reward import ChainReceipt, ClosedSession, receipted_bytes
 from node.overlay.consensus.claims import Claims
-from node.overlay.download_schedule import CONCLUSIVE, EPOCH_BYTES, AuditDownload, DownloadOutcome, DownloadSchedule
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import (
     Challenged,
@@ -22,6 +21,13 @@ from node.overlay.replica_protocol.host_messages import (
     WithdrawChunk,
 )
 from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.download_schedule import (
+    CONCLUSIVE,
+    EPOCH_BYTES,
+    AuditDownload,
+    DownloadOutcome,
+    DownloadSchedule,
+)
 from node.overlay.replicas.offers import PAUSES_REPAIRS, CorruptSenders
 from node.overlay.rows import walk
 from tests.node.overlay.replica_steps import copies, counted

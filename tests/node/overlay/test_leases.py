@@ -12,8 +12,8 @@ from netsim.replicas.holder import Strike
 from netsim.replicas.leases import DAY_MS, LISTED_DAYS, REPLICA_BYTES, LeaseNetwork, daily_limits
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import KeepAtMost, Stored, WithdrawChunk
-from node.overlay.replicas.tenancy import leases, reclaim
-from node.overlay.replicas.tenancy.leases import OWN_RENEWAL, LeaseRecord, read_own_renewal
+from node.overlay.replicas import leases, reclaim
+from node.overlay.replicas.leases import OWN_RENEWAL, LeaseRecord, read_own_renewal
 
 TERM = 40
 LAPSE = LISTED_DAYS + TERM + 3

@@ -10,7 +10,7 @@ from consensus.ids import Millis
 from consensus.replicas.terms import StorageTerms
 from node.net import presence
 from node.network_spec.timeline import calendar_of
-from node.overlay.replicas.tenancy.leases import OWN_RENEWAL
+from node.overlay.replicas.leases import OWN_RENEWAL
 from node.sessions.storage.own_lease import OVERDUE_MS, describe_own_lease, read_own_lease
 from node.wallet.vault import Secrets
 from tests.node.sessions.networks import Network, RowSnapshot, record, until

@@ -11,7 +11,7 @@ from node.daemon.storage_policy import storage_policy
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.overlay.replica_protocol.replica_frames import SPACE_REFUSALS
-from node.overlay.replicas.tenancy.excess import HandoverState
+from node.overlay.replicas.excess import HandoverState
 from node.volunteering.explanations import describe_handover, describe_refusals
 from node.volunteering.limits import limit_owner, owner_limits
 from tests.node.overlay.replica_world import node_id

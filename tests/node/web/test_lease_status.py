@@ -9,7 +9,7 @@ from consensus.encoding import encode
 from node.control.client import NoDaemonError
 from node.health.check_home import check_backup
 from node.health.status import protection_status
-from node.overlay.replicas.tenancy.leases import OWN_RENEWAL
+from node.overlay.replicas.leases import OWN_RENEWAL
 from node.sessions.open_home import open_store
 from node.sessions.storage import own_lease
 from node.store import Put

@@ -19,7 +19,7 @@ from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.custody import TABLE, Custody, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, read_held
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.tenancy.leases import Leases, sample_held
+from node.overlay.replicas.leases import Leases, sample_held
 
 CANDIDATES: Final = 1024
 """The lapsed replicas that are kept ready for removal. Each epoch's sample refills and improves them."""
