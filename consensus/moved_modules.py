@@ -286,6 +286,7 @@ REMOVED_PACKAGES: Final = frozenset(
         "node.backup.destinations",
         "node.backup.reuse",
         "node.hosting",
+        "node.overlay.replicas.tenancy",
         "node.payroll",
         "node.sandbox",
         "node.sharing.application",

@@ -25,8 +25,6 @@ PACKAGES: Final = ("consensus", "pipeline", "node", "netsim")
 VAGUE: Final = {"utils", "util", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Base")
 DEPTH_MAX = 4
-DEEPER: Final = "node/overlay/replicas/tenancy"
-"""It imports some modules of its parent and others import it, so it cannot be a sibling."""
 TEST_MODULE: Final = re.compile(r"\btests(?:\.\w+)*?\.test_\w+")
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
@@ -123,7 +121,6 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongodb/",)),
     "google": (
-        "node/overlay/protobufs.py",
         "node/overlay/kademlia/wire.py",
         "node/overlay/protobufs.py",
         "node/libp2p/handshake.py",
@@ -281,7 +278,7 @@ def misleading_names(path: str, text: str) -> set[str]:
 
 
 def of_module(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    if len(path.parts) > DEPTH_MAX and path.parent.as_posix() != DEEPER:
+    if len(path.parts) > DEPTH_MAX:
         yield "nested deeper than package/part/subject/module"
     if {path.stem, *path.parts} & VAGUE:
         yield "a name that says nothing"

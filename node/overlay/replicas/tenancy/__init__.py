@@ -1,1 +1,0 @@
-"""Whose data a storage node accepts and keeps."""
