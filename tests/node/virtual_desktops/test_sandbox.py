@@ -12,7 +12,6 @@ import trio
 
 from node.exits import UnavailableError, UsageError
 from node.virtual_desktops.sandbox import bubblewrap
-from node.virtual_desktops.sandbox import bubblewrap as system_files
 from node.virtual_desktops.sandbox import storage_limit as storage
 from node.virtual_desktops.sandbox.abstract_sockets import SocketBarrier, available_barrier
 from node.virtual_desktops.sandbox.guest_folders import guest_folders
@@ -48,7 +47,7 @@ async def test_private_files_stay_hidden_and_tools_work(tmp_path, monkeypatch):
     for name, mode in {"program": 0o644, "settings": 0o600, "group": 0o640, "keys/key": 0o644}.items():
         (opt / name).write_text(f"{name}\n")
         (opt / name).chmod(mode)
-    monkeypatch.setitem(system_files.SYSTEM_FOLDERS, str(opt), 9)
+    monkeypatch.setitem(bubblewrap.SYSTEM_FOLDERS, str(opt), 9)
     async with sandbox(tmp_path) as run:
         read_all = f"grep -rhs . {shlex.quote(str(opt))}"
         assert run(read_all) == "program"
@@ -71,8 +70,8 @@ def test_directory_of_the_owner_is_hidden_before_it_has_a_private_file(tmp_path,
     if os.geteuid() == 0:
         os.chown(own, 1234, 1234)
         monkeypatch.setattr(os, "geteuid", lambda: 1234)
-    monkeypatch.setattr(system_files, "SYSTEM_FOLDERS", {str(tmp_path): 1})
-    assert ("--tmpfs", str(own), "--remount-ro", str(own)) in system_files.system_options(())
+    monkeypatch.setattr(bubblewrap, "SYSTEM_FOLDERS", {str(tmp_path): 1})
+    assert ("--tmpfs", str(own), "--remount-ro", str(own)) in bubblewrap.system_options(())
 
 
 @pytest.mark.extended
