@@ -121,15 +121,15 @@ node.control -> node.sessions.index: annotating=annotation_api
 node.control -> node.sessions.keys: safekeeping=key_api
 node.control -> node.sessions.recording: ledger=recorder_api
 node.control -> node.sessions.replicas: leaving=leave_api
-node.control -> node.sharing: desks=desktop_api rendezvous visiting=tunnel_api
+node.control -> node.sharing.managing: desks=desktop_api
+node.control -> node.sharing.tunnels: rendezvous visiting=tunnel_api
 node.control -> node.updates: judging=health_check
 node.daemon -> node.daemon: standalone_status=standalone
 node.daemon -> node.daemon.features: chain_features contacts_feature=network_features local_features network_features
     payout_features payout_request_feature=payout_features search_feature=local_features session_features
 node.daemon -> node.health: upkeep_jobs=upkeep_catalog
 node.health -> node.health: check_sessions=monitor
-node.hosting -> node.sharing: agreements=reconnect_grants invitation messages=protocol passage=tunnel
-    receipts=view_receipts reentry=reconnect
+node.hosting -> node.sharing: invitation messages=protocol receipts=view_receipts
 node.hosting -> node.sharing.clipboards: clipboard=x11_clipboard wayland_clipboard
 node.hosting -> node.sharing.connections: guests
 node.hosting -> node.sharing.files: crossing=file_transfer files=shared_folder names=filenames
@@ -137,6 +137,8 @@ node.hosting -> node.sharing.guest: guest_files rdp_visit=rdp_guest viewer
 node.hosting -> node.sharing.host: desk=desktop newest=takeover orders=host_commands rdp=rdp_host
 node.hosting -> node.sharing.input: hands=x11_input wayland_hands=wayland_input
 node.hosting -> node.sharing.policies: policy policy_file
+node.hosting -> node.sharing.reconnecting: agreements reentry=exchanges
+node.hosting -> node.sharing.tunnels: passage=tunnel
 node.hosting -> node.virtual_desktops: fresh=desktop
 node.hosting -> pipeline.proofs: rights
 node.jobs -> node.jobs: command_line=requests
@@ -206,7 +208,10 @@ node.sharing -> node.sharing.input: active_layout=portal_input devices input_que
     no_input=devices owner_activity portal_input spare_keys wayland_input wayland_keymap x11_input x11_keyboard xkb
 node.sharing -> node.sharing.links: gateway gateway_limits=gateway_connections link link_handshake link_onion
     websocket_stream
+node.sharing -> node.sharing.managing: desktop_api running_share
 node.sharing -> node.sharing.policies: policy policy_file policy_hours policy_lists
+node.sharing -> node.sharing.reconnecting: reconnect=exchanges reconnect_grants=agreements
+node.sharing -> node.sharing.tunnels: rendezvous tunnel tunnel_api
 node.sharing -> node.virtual_desktops: resizing virtual_desktop=desktop
 node.sharing -> pipeline.proofs: permissions=rights
 node.sharing.application -> node.virtual_desktops.application: command layout notice runs supervision

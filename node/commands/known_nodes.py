@@ -9,7 +9,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import MEMBERS
 from node.sharing.calls import DESKS
-from node.sharing.reconnect_grants import Agreements
+from node.sharing.reconnecting.agreements import Agreements
 from pipeline.clock import wall_ms
 
 

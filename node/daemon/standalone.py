@@ -37,8 +37,8 @@ from node.sessions.records import HOLDS, load_open
 from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.replication_status import ReplicationTally
 from node.sessions.storage.disk_budget import budgeted_replicas
-from node.sharing.desktop_api import DesktopApi
 from node.sharing.links.link_onion import LinkApi
+from node.sharing.managing.desktop_api import DesktopApi
 from node.tor.interface import Tor
 from node.web.call_catalog import CALLS
 from node.web.process import WebProcess

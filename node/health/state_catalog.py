@@ -41,7 +41,7 @@ from node.sessions.storage.store_location import STORE_MOVE
 from node.sessions.storage.tier_marker import TIER_INSTANCE, TIER_MARKER
 from node.sharing.guest.machines import MACHINES
 from node.sharing.policies.policy_file import SAVED_POLICY
-from node.sharing.reconnect_grants import GRANT
+from node.sharing.reconnecting.agreements import GRANT
 from node.store.repair_history import REPAIRS
 from node.transport.setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED, PERMANENT_ONIONS
 from node.updates.preferences import UPDATE_PREFERENCES

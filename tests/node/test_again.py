@@ -13,7 +13,7 @@ from node.commands.desktop import connect
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.home.data_directory import Home
 from node.sharing.guest.connect import redeem_grant
-from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
+from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role

@@ -4,7 +4,7 @@ from typing import TypedDict
 
 from node.exits import NotFoundError, explain_os_errors
 from node.home.data_directory import Home
-from node.sharing.reconnect_grants import Agreements, list_grants
+from node.sharing.reconnecting.agreements import Agreements, list_grants
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
 

@@ -14,7 +14,7 @@ from node.exits import CheckFailedError, CommandError, UnavailableError, UsageEr
 from node.home.data_directory import Home
 from node.sharing.calls import DesktopRow, ListedGuestRow
 from node.sharing.host.calls import DeviceOffer
-from node.sharing.running_share import RunningShare
+from node.sharing.managing.running_share import RunningShare
 from pipeline.proofs.rights import known_rights
 
 PROMOTION_MAX_S: Final = 86_400

@@ -31,7 +31,7 @@ from node.exits import DONE, NO, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sharing.links.link import DeviceLink
-from node.sharing.running_share import RunningShare
+from node.sharing.managing.running_share import RunningShare
 from node.text import value_parsers
 from node.text.console import Console, format_time, shell_word, size, span
 from node.tor.reachability import AddressState

@@ -20,7 +20,7 @@ from node.sharing.guest.machines import find_machine, saved_machines
 from node.sharing.guest.request import ConnectRequest, GrantAccess, read_target
 from node.sharing.invitation import MESSAGE_BYTES_MAX, Invitation
 from node.sharing.links.link import DeviceLink, Link
-from node.sharing.reconnect_grants import Agreements, list_grants, select_grant
+from node.sharing.reconnecting.agreements import Agreements, list_grants, select_grant
 from node.text import value_parsers
 from node.text.console import Console, shell_word
 from node.wallet.passphrases import passphrase_from_others

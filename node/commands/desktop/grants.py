@@ -6,7 +6,7 @@ from node.commands.options import CommandParser, logged
 from node.exits import DONE
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.sharing.reconnect_grants import GRANT, Agreements, SignedAgreement, list_grants, revoke_grant
+from node.sharing.reconnecting.agreements import GRANT, Agreements, SignedAgreement, list_grants, revoke_grant
 from node.text.console import Console, format_time
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role

@@ -16,10 +16,10 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow, ListedGuestRow
 from node.sharing.connections.guest_rights import Level
-from node.sharing.desktop_api import list_desktops
 from node.sharing.host.calls import InvitationText
 from node.sharing.host.host_commands import ONCE
-from node.sharing.running_share import RunningShare
+from node.sharing.managing.desktop_api import list_desktops
+from node.sharing.managing.running_share import RunningShare
 from node.text.console import Console, format_count, format_time
 from pipeline.clock import wall_ms
 from pipeline.proofs.rights import RIGHT_NAMES

@@ -28,8 +28,8 @@ from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.runtime.supervisor import SupervisedTasks
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
-from node.sharing.rendezvous import Rendezvous
-from node.sharing.tunnel_api import TunnelApi
+from node.sharing.tunnels.rendezvous import Rendezvous
+from node.sharing.tunnels.tunnel_api import TunnelApi
 from node.tor.onion import Onion
 from node.tor.rotation import RotatingOnion
 from node.tor.transport import multiaddr

@@ -25,9 +25,9 @@ from node.sharing.guest.viewer import Visit, visit
 from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
 from node.sharing.links.link import PORT, DeviceLink, Link
-from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
-from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement
-from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
+from node.sharing.reconnecting.agreements import CHECK_INTERVAL_S, Agreements, GuestAgreement
+from node.sharing.reconnecting.exchanges import ASK_ANOTHER, agree, redeem_agreement
+from node.sharing.tunnels.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.text.console import format_time
 from node.tor.transport import parse_multiaddr
 from node.transport.command_tor import open_command_tor

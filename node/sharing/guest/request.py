@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from node.exits import UsageError
 from node.sharing.invitation import PREFIX, Invitation, read
 from node.sharing.links.link import DeviceLink, Link, is_link, read_link
-from node.sharing.reconnect_grants import SignedAgreement
+from node.sharing.reconnecting.agreements import SignedAgreement
 from node.text.pasted_text import has_prefix
 
 

@@ -43,7 +43,7 @@ from node.sharing.protocol import (
     SharingMessage,
     SharingMessageKind,
 )
-from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
+from node.sharing.tunnels.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget
 from node.sharing.viewer_file import send_viewer
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames

@@ -24,8 +24,8 @@ from node.sharing.host.calls import DeviceOffer
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.policies.policy import PolicyViolationError, describe_policy
 from node.sharing.protocol import SharingMessageKind
-from node.sharing.reconnect import ReconnectEndpoint
-from node.sharing.reconnect_grants import DAYS, DAYS_MAX
+from node.sharing.reconnecting.agreements import DAYS, DAYS_MAX
+from node.sharing.reconnecting.exchanges import ReconnectEndpoint
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
 from pipeline.stream import Stream

@@ -44,8 +44,8 @@ from node.sharing.input.devices import Devices
 from node.sharing.invitation import Invitation
 from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import AGAIN, GUESTS, OWNER
-from node.sharing.reconnect import ReconnectEndpoint
-from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.sharing.reconnecting.agreements import Agreements, GuestAgreement
+from node.sharing.reconnecting.exchanges import ReconnectEndpoint
 from node.transport.command_tor import CommandTor
 from node.virtual_desktops.application.supervision import SoleApplication, supervise
 from node.virtual_desktops.resizing import DisplayResizer

@@ -22,8 +22,8 @@ from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sharing.calls import DESKS
 from node.sharing.links.link import DeviceLink
+from node.sharing.managing.running_share import RunningShare
 from node.sharing.policies.policy_file import read_policy
-from node.sharing.running_share import RunningShare
 from node.text import value_parsers
 from node.text.console import shell_word
 from node.wallet.sign_in_factors import otpauth

@@ -16,7 +16,7 @@ from node.jobs.options import SHARE
 from node.jobs.requests import is_headless_service
 from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
 from node.sharing.calls import DESK, DESK_VERBS, DESKS, DeskArguments, DesktopRow, ListedGuestRow
-from node.sharing.desktop_api import OVER, stream_live_video
+from node.sharing.managing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, may_be_remote, needs, still_has_scope
 from node.web.daemon_client import DaemonClient, DaemonClientDep

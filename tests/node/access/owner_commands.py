@@ -6,7 +6,7 @@ import pytest
 
 from node.access.devices import load_record
 from node.cli import main
-from node.sharing.reconnect_grants import Agreements, GuestAgreement, SignedAgreement
+from node.sharing.reconnecting.agreements import Agreements, GuestAgreement, SignedAgreement
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
 from tests.node.access.machine import new_home

@@ -17,7 +17,7 @@ from node.health.monitor import check_once
 from node.runtime.log import EventLog
 from node.sharing.links.sign_in_messages import SignIn
 from node.sharing.policies.policy_file import read_policy
-from node.sharing.reconnect_grants import Agreements
+from node.sharing.reconnecting.agreements import Agreements
 from node.web.app import make_app
 from node.web.auth import COOKIE
 from pipeline.clock import wall_ms

@@ -45,7 +45,7 @@ from node.sessions.recording.portal_access import token_file
 from node.sessions.storage import store_location
 from node.sessions.storage.offload import ChunkOffloader, _Position
 from node.sessions.storage.tiers import offload_settings
-from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
+from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.transport.setup import onion_keys, onion_seed
 from node.updates.preferences import request_update
 from node.wallet.passphrases import unlock

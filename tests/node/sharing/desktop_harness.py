@@ -20,7 +20,7 @@ from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.host_commands import HostCommandHandler, command_from_args
 from node.sharing.input.injector import InputInjector
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
-from node.sharing.reconnect import ReconnectEndpoint
+from node.sharing.reconnecting.exchanges import ReconnectEndpoint
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
 from pipeline.stream import Fragment, Stream
 from pipeline.video.boxes import frame, segment_header

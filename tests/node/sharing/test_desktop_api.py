@@ -13,7 +13,7 @@ from node.control.client import ask, short_socket_path
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, NotFoundError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.sharing import desktop_api
+from node.sharing.managing import desktop_api
 from node.sharing.protocol import OWNER, SharingMessageKind
 from tests.node.control.declared import assert_declared
 from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness

@@ -19,8 +19,7 @@ from consensus.signing import KeyPair
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
-from node.sharing.reconnect import ReconnectEndpoint, agree, redeem_agreement
-from node.sharing.reconnect_grants import (
+from node.sharing.reconnecting.agreements import (
     DAY_MS,
     DOMAIN,
     JOINED_MAX,
@@ -30,6 +29,7 @@ from node.sharing.reconnect_grants import (
     SignedAgreement,
     count_join,
 )
+from node.sharing.reconnecting.exchanges import ReconnectEndpoint, agree, redeem_agreement
 from node.wallet import reconnect_phrase
 from pipeline.proofs.manifest import Role
 from tests.node.sharing.desktop_harness import KEYS, OPENING

@@ -22,8 +22,8 @@ from node.net.host import Host
 from node.overlay.kademlia.queries import Bootstrap, Declined, Effort, ValueFound
 from node.overlay.kademlia.rendezvous import MeetingPlace, addresses_in
 from node.sharing.protocol import GUESTS
-from node.sharing.rendezvous import Rendezvous
-from node.sharing.tunnel_api import TunnelApi
+from node.sharing.tunnels.rendezvous import Rendezvous
+from node.sharing.tunnels.tunnel_api import TunnelApi
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.doubles.memory_swarm import MemoryNetwork
 from tests.node.overlay.peer_world import IDS, KEYS, peer

@@ -15,7 +15,7 @@ from node.admin_log.files import LogFiles
 from node.admin_log.writer import AdminLog
 from node.control.server import ControlServer
 from node.exits import UnavailableError
-from node.sharing.running_share import RunningShare
+from node.sharing.managing.running_share import RunningShare
 from node.web.accounts import ROLES, Scope
 from tests.node.access.machine import add
 from tests.node.access.owner_commands import save_grant, stored

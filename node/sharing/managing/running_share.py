@@ -12,8 +12,8 @@ from node.exits import NotFoundError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import is_recording
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
-from node.sharing.desktop_api import call_desktop, find_owner_socket, owner_sockets
 from node.sharing.host.calls import DESCRIBE, DEVICE, INVITATIONS, OBEY, DeviceOffer, InvitationText
+from node.sharing.managing.desktop_api import call_desktop, find_owner_socket, owner_sockets
 from pipeline.proofs.rights import CONTROL
 
 SEALING_S: Final = 120.0

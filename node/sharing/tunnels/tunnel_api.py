@@ -29,10 +29,10 @@ from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, 
 from node.sessions.recording.journal_lock import is_recording
 from node.sharing import calls
 from node.sharing.calls import AgreeArguments, ConsentArguments, NodeSignature, SeenArguments, VisitArguments
-from node.sharing.desktop_api import DesktopApi
+from node.sharing.managing.desktop_api import DesktopApi
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, SharingMessage, SharingMessageKind
-from node.sharing.reconnect_grants import DOMAIN, GuestAgreement
-from node.sharing.rendezvous import Rendezvous
+from node.sharing.reconnecting.agreements import DOMAIN, GuestAgreement
+from node.sharing.tunnels.rendezvous import Rendezvous
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.manifest import consent
 

@@ -36,7 +36,7 @@ from node.sharing.protocol import (
     SharingMessageKind,
     SharingMessageReader,
 )
-from node.sharing.reconnect_grants import (
+from node.sharing.reconnecting.agreements import (
     CHECK_INTERVAL_S,
     DAY_MS,
     JOINED_MAX,

@@ -1,0 +1,1 @@
+"""Reconnect grants, which let a guest join later sessions without an invitation."""
