@@ -74,16 +74,17 @@ node.backup.destinations -> node.backup.storage: digests inventory listing locks
 node.backup.destinations -> node.backup_destinations: absence=presence cache connection destination=marker manage
     presence repository
 node.backup.reuse -> node.backup.runs: surveys tables
-node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates following=follower
-    news=session_events onsystem=contract_calls session_calls=engine showing=oracle_updates wanted=outbox_rows
+node.chain -> node.chain: admission_work=registration_pow contract_facts=oracle_updates final_calls=outbox
+    following=follower news=engine onsystem=contract_calls session_calls=engine session_events=engine
+    showing=oracle_updates wanted=outbox_rows
 node.chain -> node.chain.execution: accounts bls_precompiles=evm deferred_imports=evm evm genesis index pairings=evm
     receipts spelling=rlp_limits transactions verbs=worker_protocol view
-node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=proofs ethereum_traces=traces ethereum_views=views
+node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=methods ethereum_traces=traces ethereum_views=views
     rpc=server
 node.chain -> node.chain.voting: governance governance_api governance_calls governed_parameters holders=token_holders
     token_holders
 node.chain.execution -> node.chain.execution: spelling=rlp_limits verbs=worker_protocol
-node.chain.jsonrpc -> node.chain.jsonrpc: sockets=websocket
+node.chain.jsonrpc -> node.chain.jsonrpc: proofs=methods sockets=websocket
 node.commands -> node.commands.backups: backup backup_reminders=reminders
 node.commands -> node.commands.desktop: again=grants connect grants name policy record recording=record recover share
     timestamps

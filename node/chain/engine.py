@@ -23,8 +23,23 @@ import rlp
 from consensus.blocks.block import GENESIS_PAYLOAD, PAYLOAD_BYTES_MAX
 from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Digest
-from consensus.replicas.session_events import BUSY, IDLE, PayloadEvent, encode_payload, split
+from consensus.ids import Address, Digest, SessionId
+from consensus.params import RULES_1
+from consensus.replicas.session_events import (
+    BUSY,
+    IDLE,
+    ChunkNamed,
+    ChunksNamed,
+    ParameterSet,
+    PayloadEvent,
+    ReplicasHeld,
+    ReplicaShown,
+    SessionEnded,
+    SessionEvent,
+    encode_payload,
+    roots_digest,
+    split,
+)
 from consensus.rewards.facts import NOBODY
 from node.chain.contract_calls import (
     HeadAnchoredLog,
@@ -39,12 +54,12 @@ from node.chain.contract_calls import (
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ADDRESSES, ChainSpec
+from node.chain.execution.index import EmittedLog
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
-from node.chain.session_events import events_of
 from node.chain.voting import token_holders
 
 _TO: Final = {0: 3, 1: 4, 2: 5}
@@ -98,6 +113,57 @@ def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
                 yield [COMMIT, number_of(logs[0].data[:32]), transaction, [log.topics[2] for log in logs]]
             case _:
                 pass
+
+
+def events_of(executed: Executed, rules: int) -> tuple[PayloadEvent, ...]:
+    """Return a payload's events under a version of the rules, merging consecutive chunk commitments into one event.
+
+        logs of LucidAnchors.close and LucidChunkStore.commit, hold and probe, in order ──→ SessionEvent
+        logs of ParamRegistry.set, under rules 2 ──→ ParameterSet
+
+    Close and commit logs do not name the owner. It is the transaction's sender, because only the owner may make these
+    calls and no contract makes them on another's behalf.
+    """
+    events: list[PayloadEvent] = []
+    for receipt, sender in zip(executed.receipts, executed.senders, strict=True):
+        for event in _events_in(receipt.logs, sender, rules):
+            match events[-1:], event:
+                case [ChunksNamed(chunks=chunks) as before], ChunksNamed(chunks=more) if (
+                    event.session == before.session and event.first == before.first + len(chunks)
+                ):
+                    events[-1] = before._replace(chunks=(*chunks, *more))
+                case _:
+                    events.append(event)
+    return tuple(events)
+
+
+def _events_in(logs: tuple[EmittedLog, ...], sender: Address, rules: int) -> Iterator[PayloadEvent]:
+    for log in logs:
+        if log.address == ADDRESSES["LucidChunkStore"]:
+            event = _decode_store_log(log, sender)
+            if event is not None:
+                yield event
+        elif log.address == ADDRESSES["ParamRegistry"]:
+            if rules != RULES_1:  # its only log is ParamSet(key, before, value), for one of its own keys
+                yield ParameterSet(log.topics[1].rstrip(b"\0").decode(), int.from_bytes(log.data[32:], "big"))
+        elif isinstance(closed := decode_anchor_event(log), SessionClosedLog):
+            yield SessionEnded(closed.session, sender)
+
+
+def _decode_store_log(log: EmittedLog, sender: Address) -> SessionEvent | None:
+    """Convert a LucidChunkStore log to an event. A failed challenge gives None."""
+    name, session, *topics = log.topics
+    words = [log.data[at : at + 32] for at in range(0, len(log.data), 32)]
+    numbers = [int.from_bytes(word, "big") for word in words]
+    if name == topic("LucidChunkStore", "ChunkCommitted"):
+        named = ChunkNamed(Digest(topics[0]), numbers[1], roots_digest(words[2:]))
+        return ChunksNamed(SessionId(session), sender, numbers[0], (named,))
+    accounts = [Address(topic[12:]) for topic in topics]
+    if name == topic("LucidChunkStore", "ChunksHeld"):
+        return ReplicasHeld(SessionId(session), accounts[0], *numbers)
+    if name == topic("LucidChunkStore", "ChunkProbed") and numbers[2]:
+        return ReplicaShown(SessionId(session), numbers[0], numbers[1], *accounts)
+    return None
 
 
 def attributes_of(terms: PayloadAttributes, spec: ChainSpec) -> Attributes:

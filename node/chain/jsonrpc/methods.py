@@ -17,12 +17,13 @@ import rlp
 from eth.vm.forks.london.headers import calculate_expected_base_fee_per_gas
 from eth.vm.interrupt import EVMMissingData
 from eth_utils.address import to_checksum_address
+from trie.hexary import HexaryTrie
 
-from consensus.ids import Digest, keccak256
+from consensus.ids import Address, Digest, keccak256
+from node.chain.execution.accounts import NO_CODE, NO_NODES
 from node.chain.execution.evm import Evm
-from node.chain.execution.index import ACCOUNTS, TransactionLocation
+from node.chain.execution.index import ACCOUNTS, Get, TransactionLocation
 from node.chain.execution.receipts import encode_receipts
-from node.chain.jsonrpc import proofs
 from node.chain.jsonrpc.calls import SimulatedCall, Simulation, header_of, read_call
 from node.chain.jsonrpc.logs import NO_HISTORY, PRUNED, ChainLogs, has_body, read_filter
 from node.chain.jsonrpc.traces import StepTracer, TraceOptions, frame_of, read_tracer
@@ -340,7 +341,7 @@ class EthereumMethods:
         if len(slots) > HISTORY_MAX:
             raise RpcError(TOO_MUCH, f"at most {HISTORY_MAX} slots at a time")
         root = self._header(at).state_root
-        return proofs.proof(self._evm.node, root, as_address(who), [as_quantity(slot) for slot in slots])
+        return _prove_account(self._evm.node, root, as_address(who), [as_quantity(slot) for slot in slots])
 
     def _call(self, call: Any, at: Any = "latest", accounts: Any = None, block: Any = None) -> str:
         asked = read_call(call)
@@ -401,3 +402,49 @@ def _describe_bad_params(call: Callable[..., Any], params: Sequence[Any], error:
     if len(params) > len(wants):
         return f"too many arguments, want at most {len(wants)}"
     return f"invalid argument: {error}"[:300]
+
+
+class _TrieNodes(dict[bytes, bytes]):
+    """A mapping that loads trie nodes on demand."""
+
+    def __init__(self, get: Get) -> None:
+        super().__init__()
+        self._get = get
+
+    def __missing__(self, name: bytes) -> bytes:
+        node = self._get(name)
+        if node is None:
+            raise KeyError(name)
+        return node
+
+    def __contains__(self, name: object) -> bool:
+        return isinstance(name, bytes) and self._get(name) is not None
+
+
+def _prove_key(get: Get, root: bytes, key: bytes) -> tuple[bytes, list[str]]:
+    """Return a key's value (empty if absent) and the nodes that prove its presence or absence."""
+    if root == NO_NODES:
+        return b"", []
+    made: Any = HexaryTrie(_TrieNodes(get), root)
+    hashed = keccak256(key)
+    return bytes(made.get(hashed)), [data(rlp.encode(node)) for node in made.get_proof(hashed)]
+
+
+def _prove_account(get: Get, root: bytes, address: Address, slots: Sequence[int]) -> dict[str, object]:
+    """Return an account and some of its storage slots, each with its Merkle proof (EIP-1186)."""
+    account, nodes = _prove_key(get, root, address)
+    nonce, balance, storage, code = rlp.decode(account) if account else (b"", b"", NO_NODES, NO_CODE)
+    words = []
+    for slot in slots:
+        value, way = _prove_key(get, storage, slot.to_bytes(32, "big"))
+        word = int.from_bytes(rlp.decode(value), "big") if value else 0
+        words.append({"key": quantity(slot), "value": quantity(word), "proof": way})
+    return {
+        "address": data(address),
+        "accountProof": nodes,
+        "balance": quantity(int.from_bytes(balance, "big")),
+        "nonce": quantity(int.from_bytes(nonce, "big")),
+        "codeHash": data(code),
+        "storageHash": data(storage),
+        "storageProof": words,
+    }

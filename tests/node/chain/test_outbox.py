@@ -25,9 +25,8 @@ from node.chain.contract_calls import (
 )
 from node.chain.execution.evm import Grant
 from node.chain.execution.transactions import FEE_WEI, Transaction, read, sign
-from node.chain.final_calls import FinalCalls
 from node.chain.mempool import DuplicateTransactionError, Mempool
-from node.chain.outbox import TRIES, CallState, CallStatus, Outbox
+from node.chain.outbox import TRIES, CallState, CallStatus, FinalCalls, Outbox
 from node.chain.outbox_rows import WantedCall, read_wanted
 from node.ethereum.secp256k1 import address_of
 from node.runtime.log import EventLog
