@@ -117,9 +117,8 @@ node.control -> node.payouts.multisig: treasury=treasury_api
 node.control -> node.payouts.payrolls: payrolls=payroll_api
 node.control -> node.sessions: ask_or_do=local_fallback
 node.control -> node.sessions.deletions: deleting=api
-node.control -> node.sessions.export: watching=playback_api
 node.control -> node.sessions.index: annotating=annotation_api
-node.control -> node.sessions.keys: safekeeping=key_api
+node.control -> node.sessions.keys: safekeeping=key_api watching=key_api
 node.control -> node.sessions.recording: ledger=recorder_api
 node.control -> node.sessions.replicas: leaving=leave_api
 node.control -> node.sharing.managing: desks=desktop_api
@@ -183,21 +182,24 @@ node.search -> node.search: audit_entries=indexer scheduler=index_switch screen_
 node.sessions -> node.backup_destinations: backup_destinations=destination backup_receipts=receipts
 node.sessions -> node.home: trial_restore
 node.sessions -> node.sessions: desk=open_home naming=id_prefix
-node.sessions -> node.sessions.export: playback playback_api proof_bundle proof_page verification
+node.sessions -> node.sessions.export: playback proof_bundle proof_page verification
 node.sessions -> node.sessions.index: annotations dossier=metadata_archive indexlog=index_log pointer sharing=sync
 node.sessions -> node.sessions.keys: drill=key_restore_test exports=key_export key_api key_calls key_export
-    key_restore_test missing_keys
-node.sessions -> node.sessions.onchain: anchoring anchors=anchor_evidence committing=commitments vouching=storage_claims
+    key_restore_test missing_keys playback_api=key_api
+node.sessions -> node.sessions.onchain: anchoring anchors=anchor_evidence committing=anchoring vouching=storage_claims
 node.sessions -> node.sessions.recording: disk_space journal_lock life=lifecycle lifecycle open_sessions pause_control
     pausing=pause_control record_to_home=record recorder recorder_api room=disk_space spool waiting=spool
 node.sessions -> node.sessions.replicas: holding=custodian lots=placement_seed placement progress repair_client
     replication replication_status restoration restore restore_api review
 node.sessions -> node.sessions.storage: chunk_moving=offload offload offload_destination orphans store_location
     storing=store_location strays=orphans tier_marker tiers
-node.sessions.deletions -> node.sessions.deletions: deleted=queries releasing=worker
-node.sessions.index -> node.sessions.index: dossier=metadata_archive sharing=sync
-node.sessions.onchain -> node.sessions.onchain: committing=commitments vouching=storage_claims
-node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed
+node.sessions.deletions -> node.sessions.deletions: deleted=queries releasing=worker wakeup=deletion
+node.sessions.export -> node.sessions.keys: playback_api=key_api
+node.sessions.index -> node.sessions.index: dossier=metadata_archive entry_json=entry_rows
+    metadata_archive_parts=metadata_archive sharing=sync
+node.sessions.index -> node.sessions.replicas: superseded=review
+node.sessions.onchain -> node.sessions.onchain: commitments=anchoring committing=anchoring vouching=storage_claims
+node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed rate_limit=custodian small_files=restore
 node.sharing -> node.commands.desktop: terminal=share_terminal
 node.sharing -> node.sharing.clipboards: clipboard portal_clipboard wayland_clipboard x11_clipboard
 node.sharing -> node.sharing.connections: admission=entrance broadcast chat confirmations deliveries entrance

@@ -48,8 +48,8 @@ from node.overlay.machine import Received
 from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
+from node.sessions.deletions.deletion import wait_for_deletion
 from node.sessions.deletions.queries import needs_cleanup
-from node.sessions.deletions.wakeup import wait_for_deletion
 from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import CLEANUP, CLEANUP_FAILED, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing

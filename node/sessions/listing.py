@@ -284,8 +284,7 @@ def _read_annotations(
         return {}
     if (secrets := unlock()) is None:
         return None
-    from node.sessions.index.entry_json import entry_json
-    from node.sessions.index.entry_rows import read_entries
+    from node.sessions.index.entry_rows import entry_json, read_entries
 
     masters = secrets.masters
     named = None if sessions is None else [_id(session) for session in sessions]

@@ -5,7 +5,7 @@ from typing import Any
 from consensus.ids import Digest, NodeId
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.index_pages import page_name
-from node.sessions.index import metadata_archive_parts
+from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.catalog_format import (
     HolderRecord,
     IndexPage,

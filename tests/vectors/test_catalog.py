@@ -7,7 +7,7 @@ import cbor2
 from blake3 import blake3
 
 from node.overlay.replica_protocol import replica_frames
-from node.sessions.index import metadata_archive_parts
+from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.catalog_format import IndexPage, read_holder_record, read_page_pointers
 from node.sessions.index.pointer import read_pointer
 from tests.vectors import cataloged

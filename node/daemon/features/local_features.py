@@ -12,10 +12,9 @@ from node.jobs.api import JobApi
 from node.runtime.supervisor import SupervisedTasks
 from node.search.api import SearchApi
 from node.search.index_switch import register_index_switch
-from node.sessions.export.playback_api import PlaybackKeyApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
-from node.sessions.keys.key_api import PassphraseApi
+from node.sessions.keys.key_api import PassphraseApi, PlaybackKeyApi
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.recorder_api import RecorderApi
 

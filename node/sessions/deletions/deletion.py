@@ -13,7 +13,7 @@ owner's other devices learn of the deletion through the session index.
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -23,7 +23,6 @@ from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError
 from node.sessions.deletions.cleanup import DeletionCleanup
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
-from node.sessions.deletions.wakeup import announce_deletion
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
@@ -36,6 +35,8 @@ from node.store import ABSENT, CommitConflictError, Delete, Put
 from node.store.index import IndexEntry
 from pipeline.proofs.deletion import Cause, Deletion, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import identity
+
+_NEXT_DELETION: Final = trio.lowlevel.RunVar[trio.Event | None]("next_deletion", None)
 
 
 class DeletionPlan(NamedTuple):
@@ -154,7 +155,7 @@ class SessionDeleter:
                 *(Put(LEAVING, (file,), b"") for file in placed),
             ]
         )
-        announce_deletion()
+        _announce_deletion()
 
     async def finish(self, *, old_copies: bool = True) -> int:
         """Remove the files and annotations of deleted sessions, and return the number of sessions.
@@ -189,3 +190,17 @@ class SessionDeleter:
         if done:
             await self.finish()
         return done
+
+
+def _announce_deletion() -> None:
+    """Wake the waiting tasks after a deletion was committed."""
+    if (event := _NEXT_DELETION.get()) is not None:
+        event.set()
+        _NEXT_DELETION.set(None)
+
+
+async def wait_for_deletion() -> None:
+    """Wait until the next deletion is committed in this event loop. Only the process that has the store commits any."""
+    if (event := _NEXT_DELETION.get()) is None:
+        _NEXT_DELETION.set(event := trio.Event())
+    await event.wait()

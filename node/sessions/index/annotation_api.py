@@ -18,7 +18,7 @@ from node.sessions import calls
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
-from node.sessions.index.entry_json import entry_json
+from node.sessions.index.entry_rows import entry_json
 from node.store import Store
 from node.store.index import Body, HoldRelease, Index, IndexEntry
 from node.text.ordinary_text import normalise_text

@@ -1,10 +1,11 @@
-"""Sealing and opening the rows of the index view (entry_view.py), without loading pycrdt."""
+"""The entries of the session index as sealed rows of its view (entry_view.py) and as JSON, without loading pycrdt."""
 
 from collections.abc import Sequence
 from typing import Final
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
+from node.sessions.calls import SessionAnnotations
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
 from node.sessions.records import RowSource
 from node.store import Delete, Put
@@ -82,6 +83,29 @@ def read_entries(
         sessions = [session for _, session in newest_first(reader, None)]
     entries = [view.open(session, reader.get(VIEW, ("entry", session))) for session in sessions]
     return [entry for entry in entries if entry is not None]
+
+
+def entry_json(entry: IndexEntry) -> SessionAnnotations:
+    """Return a session's annotations for --json."""
+    return {
+        "session": entry.session.hex(),
+        "started": entry.started,
+        "label": entry.label,
+        "notes": [{"at": note.at, "text": note.text} for note in entry.notes],
+        "holds": [{"at": hold.at, "reason": hold.text} for hold in entry.holds],
+        "released_holds": [
+            {
+                "at": hold.at,
+                "reason": hold.reason,
+                "released_at": hold.released_at,
+                "released_by": hold.released_by,
+                "release_reason": hold.release_reason,
+            }
+            for hold in entry.released_holds
+        ],
+        "legal_hold": entry.legal_hold,
+        "deleted": entry.deletion is not None,
+    }
 
 
 def _bookmark(value: Value) -> Bookmark:

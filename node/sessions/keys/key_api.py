@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
+from consensus.records import unpack
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, NotFoundError, UnavailableError, UsageError
 from node.sessions.index.catalog_rows import CATALOG
@@ -19,10 +20,12 @@ from node.sessions.keys.key_export import check_export, export
 from node.sessions.keys.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
 from node.sessions.records import SessionRecords, load_one
+from node.store import Store
 from node.wallet.handover import passphrase_handover
 from node.wallet.passphrases import open_typed, refuse_vault_passphrase, validate_new_passphrase, vault_bytes
 from node.wallet.rotation import rotate
 from node.wallet.vault import Secrets
+from pipeline.proofs.manifest import Opening, Signed
 
 EXPORT_BYTES_MAX: Final = 1 << 17
 VAULT_LIMITER: Final = trio.CapacityLimiter(1)
@@ -147,3 +150,25 @@ class PassphraseApi:
             return self._change(phrase, new_phrase)
 
         return await trio.to_thread.run_sync(change, limiter=VAULT_LIMITER)
+
+
+class PlaybackKeyApi:
+    """The handler of `session_key`, with which the web UI's process decrypts a recording for playback."""
+
+    def __init__(self, store: Store, secrets: Secrets) -> None:
+        self._store = store
+        self._secrets = secrets
+
+    def register(self, control: ControlServer) -> None:
+        control.register(key_calls.SESSION_KEY, self._key)
+
+    async def _key(self, request: Request[key_calls.SessionKeyArguments]) -> key_calls.SessionKeyResult:
+        """Return the secret of this session only. Any client of the socket may request that of any session."""
+        try:
+            session = SessionId(bytes.fromhex(request.args["session"]))
+        except ValueError as error:
+            raise UsageError("a session ID must be 64 hex digits") from error
+        if (row := await self._store.get("sessions", (session,))) is None:
+            raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
+        opening = unpack(Opening, unpack(Signed, row).body)
+        return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}

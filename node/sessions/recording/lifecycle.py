@@ -19,7 +19,7 @@ from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import metadata_archive as dossier
-from node.sessions.index import metadata_archive_parts
+from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog

@@ -26,7 +26,7 @@ from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replica_protocol.host_messages import Untimely
 from node.overlay.replicas.inventory import Inventory
-from node.sessions.index.metadata_archive_parts import files_of
+from node.sessions.index.metadata_archive import files_of
 from node.sessions.records import Row
 from node.sessions.replicas.placement import DOSSIERS, NO_SEED, PLACEMENTS, Placement, read_copies_wanted
 from node.sessions.replicas.placement_seed import PlacementSeed, SeedSource

@@ -29,7 +29,8 @@ from node.overlay.replicas.inventory import Inventory
 from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS, LEAVING
-from node.sessions.index import metadata_archive, metadata_archive_parts
+from node.sessions.index import metadata_archive
+from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_reader import CatalogReader

@@ -21,8 +21,7 @@ from node.backup_destinations.registry import load_receipts
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.wakeup import wait_for_deletion
+from node.sessions.deletions.deletion import SessionDeleter, wait_for_deletion
 from node.sessions.index import metadata_archive
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing, open_store

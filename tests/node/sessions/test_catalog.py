@@ -14,7 +14,8 @@ from node.exits import UnavailableError
 from node.overlay.feeds.own_log import Append
 from node.overlay.replica_protocol.host_messages import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
-from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
+from node.sessions.index import catalog, index_log, metadata_archive
+from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG

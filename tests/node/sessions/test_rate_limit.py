@@ -9,8 +9,7 @@ import trio
 from node.net.transfer import Readable, Replica, fetch, read_exactly
 from node.overlay.machine import Channel
 from node.overlay.replica_protocol.host_messages import Serve
-from node.sessions.replicas.custodian import Custodian
-from node.sessions.replicas.rate_limit import BYTES_PER_MBIT, BandwidthLimit
+from node.sessions.replicas.custodian import BYTES_PER_MBIT, BandwidthLimit, Custodian
 from tests.node.net.swarms import MemoryRig
 
 DATA = random.Random(1).randbytes(4 * BYTES_PER_MBIT)

@@ -11,7 +11,7 @@ from blake3 import blake3
 from consensus.replicas.deposits import replica_key
 from node.net.transfer import BATCH_REPLICAS, PROTOCOL, STREAMS_A_PEER, Readable, serve
 from node.sessions.replicas.placement import Placement
-from node.sessions.replicas.small_files import BATCH_S, BatchDownload, SmallFile
+from node.sessions.replicas.restore import BATCH_S, BatchDownload, SmallFile
 from node.testbed.doubles.memory_swarm import MemoryNetwork
 from pipeline.sealing.replica import encode, roots
 
