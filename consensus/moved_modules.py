@@ -178,7 +178,7 @@ node.payroll -> node.payouts.multisig: founding=setup treasury
 node.payroll -> node.payouts.payrolls: closing=period_close month=payroll
 node.sandbox -> node.testbed.sandbox: __main__ blocks events faults=server fronts ledger parameters process
     running=process server tvm wallet_api wire
-node.search -> node.search: audit_entries=indexer scheduler=index_switch screen_entries=indexer
+node.search -> node.search: audit_entries=indexer ocr_check=languages scheduler=index_switch screen_entries=indexer
 node.sessions -> node.backup_destinations: backup_destinations=destination backup_receipts=receipts
 node.sessions -> node.home: trial_restore
 node.sessions -> node.sessions: desk=open_home naming=id_prefix
@@ -243,6 +243,7 @@ node.tron -> node.tron: answers=responses asking=worker_client sending=outbox se
 node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection event_reader pacing quorum receipts
     requirements scan_progress
 node.upkeep -> node.upkeep: triggers=declaration
+node.volunteering -> node.volunteering: limits=usage
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth
@@ -267,11 +268,12 @@ pipeline -> pipeline.sources.activity: audit
 pipeline -> pipeline.video: fmp4 playback
 pipeline.proofs -> pipeline.proofs: handover=handover_record
 pipeline.sources -> pipeline.sources: grabbers=screen
-pipeline.sources -> pipeline.sources.activity: audit audit_buffer audit_programs audit_trace audit_wayland
+pipeline.sources -> pipeline.sources.activity: audit audit_buffer audit_programs audit_trace audit_wayland=audit
 pipeline.sources -> pipeline.sources.encoding: cells encoders ffmpeg frame_buffer library_encoder motion=frame_buffer
     segment sharpener still_frames throttle x264
 pipeline.sources -> pipeline.sources.x11: display isolation monitors ownership=covered_windows properties redaction
     selection shield=redaction stacking viewport x11_image=x11_screen x11_requests x11_screen
+pipeline.sources.activity -> pipeline.sources.activity: audit_wayland=audit
 pipeline.video -> pipeline.video: tile_canvas=sharp_encoder
 """
 """Rows of `OLD_PACKAGE -> NEW_PACKAGE: MODULE …`. A module that was renamed or merged is written `OLD=NEW`."""

@@ -13,8 +13,8 @@ from node.exits import CheckFailedError, UsageError, explain_os_errors
 from node.home.peer_names import PeerNames
 from node.search import calls
 from node.search.index_files import SearchIndexFiles
+from node.search.languages import OcrState, ocr_state
 from node.search.matching import SearchQuery
-from node.search.ocr_check import OcrState, ocr_state
 from node.search.searcher import Searcher
 from node.search.session_list import SearchableSession, SearchableSessions
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix

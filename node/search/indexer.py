@@ -22,8 +22,8 @@ from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
 from node.search.index_files import INDEXING, IndexedSession, SearchEntry, SearchIndexFiles, encode_part
+from node.search.languages import ocr_state
 from node.search.matching import FOLDING
-from node.search.ocr_check import ocr_state
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.playback import Recording
 from node.sessions.read_home import closed_session, open_for_reading

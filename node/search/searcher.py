@@ -9,8 +9,8 @@ from consensus.ids import SessionId
 from node.exits import reason
 from node.search.calls import CONTENT_KINDS, IndexingFailure, SearchHit, SearchIndexStatus, SessionHits
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles
+from node.search.languages import OcrState
 from node.search.matching import SearchQuery
-from node.search.ocr_check import OcrState
 from node.search.session_list import AnnotationText, SearchableSession
 
 HITS_SHOWN: Final = 3

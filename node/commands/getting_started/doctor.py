@@ -16,7 +16,7 @@ from node.health.doctor import machine_checks, run_checks
 from node.health.status import backup_summary, protection_status
 from node.home.data_directory import Home
 from node.proofs.vault_check import vault_and_keys
-from node.search.ocr_check import check_ocr
+from node.search.languages import check_ocr
 from node.sessions.keys.key_restore_test import load_key_test
 from node.sessions.protection import describe_totals
 from node.text.console import Console, format_time

@@ -21,7 +21,7 @@ from node.search.calls import (
     SearchIndexStatus,
     SearchResults,
 )
-from node.search.ocr_check import ocr_state, packages
+from node.search.languages import ocr_state, packages
 from node.sessions.local_fallback import ask_or_run_locally
 from node.text import value_parsers
 from node.text.console import Console, clock, format_count, format_time

@@ -43,10 +43,9 @@ from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
-from pipeline.sources.activity.audit import audit
+from pipeline.sources.activity.audit import audit, audit_wayland
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, line
 from pipeline.sources.activity.audit_programs import EventSink
-from pipeline.sources.activity.audit_wayland import audit_wayland
 from pipeline.sources.capture import (
     CaptureControl,
     CaptureLostError,

@@ -16,8 +16,8 @@ Each line is a UTF-8 object with sorted keys and no spaces. `t` is Unix ms (for 
 - `dropped`: `n` events exceeded the limit of a window;
 - `start`, `end`, `clock` and the `gap` of a `stream`: written by node.sessions.recording.recorder.
 
-Xwayland reports only what concerns X windows, and `gap` lines say so. pipeline.sources.activity.audit_wayland replaces
-this module in a Wayland session that is not recorded through an X display.
+Wayland tells no program about other programs' input, focus or clipboard, and Xwayland reports only what concerns X
+windows. `gap` lines say so. `audit_wayland` replaces `audit` in a session that is not recorded through an X display.
 """
 
 import contextlib
@@ -36,7 +36,6 @@ from Xlib.protocol import rq
 from consensus.backoff import doubled
 from consensus.ids import Millis
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, key_class
-from pipeline.sources.activity.audit_wayland import note_unobserved
 from pipeline.sources.x11.covered_windows import RedactionRules
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import is_xwayland
@@ -60,6 +59,15 @@ _SELECTIONS: Final = ("CLIPBOARD", "PRIMARY")
 _HELD: Final = X.ControlMask | X.Mod1Mask | X.Mod4Mask
 _OWNER_CHANGED: Final = 7
 """XFixes event mask (three bits): owner set, its window destroyed, its client closed."""
+UNOBSERVED: Final = {
+    "keys": "the owner's keys and buttons",
+    "focus": "changes of the focus",
+    "clipboard": "the clipboard's owners",
+}
+"""The sources of the audit trail that Wayland hides, and what is missing without each."""
+UNOBSERVED_IN_WINDOW: Final = (
+    "the desktop does not report whether the picked window is visible: it is also recorded while it is minimised"
+)
 
 
 class _TitleScope(NamedTuple):
@@ -116,6 +124,36 @@ async def audit(
         wait = wait if trio.current_time() - begun < RETRY_S[1] else RETRY_S[0]
         connections = None
     await hearing.end()
+
+
+def note_unobserved(log: AuditBuffer, *, sees_x_windows: bool) -> None:
+    """Add a `gap` line for each source that Wayland hides."""
+    for source, what in UNOBSERVED.items():
+        extent = "recorded only for X windows" if sees_x_windows else "not recorded"
+        log.add("gap", source=source, reason=f"this is a Wayland session: {what} are {extent}")
+
+
+async def audit_wayland(
+    send: "trio.MemorySendChannel[Piece]",
+    log: AuditBuffer,
+    stop: trio.Event,
+    task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
+    *,
+    is_window: bool = False,
+) -> None:
+    """State what cannot be recorded, and then send the guests' input that is counted in `log` until `stop` is set."""
+    note_unobserved(log, sees_x_windows=False)
+    if is_window:
+        log.add("gap", source="visibility", reason=UNOBSERVED_IN_WINDOW)
+    task_status.started()
+    while True:
+        is_last = stop.is_set()
+        if (fragment := log.take(everything=is_last)) is not None:
+            await send.send(fragment)
+        if is_last:
+            return
+        with trio.move_on_after(log.left_s()):
+            await stop.wait()
 
 
 class _AuditSender:

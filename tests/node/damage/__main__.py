@@ -18,7 +18,7 @@ from node import cli
 from node.alerts import overflow
 from node.health import check_network, check_system
 from node.health.state_catalog import STATE_FILES
-from node.search import ocr_check
+from node.search import languages as ocr_check
 from node.store import disk_full
 from node.upkeep import scheduler
 from node.wallet import sign_in_factors, vault

@@ -18,8 +18,7 @@ from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.search.index_files import SearchEntry, SearchIndexFiles
 from node.search.indexer import SHARE_WHILE_RECORDING, SearchIndexer, _throttle
-from node.search.languages import language_tag, locale_languages
-from node.search.ocr_check import check_ocr
+from node.search.languages import check_ocr, language_tag, locale_languages
 from node.sessions.recording.journal_lock import recording_lock
 from node.store.chunks.files import ChunkFiles
 from node.text.console import format_time
