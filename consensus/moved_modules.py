@@ -54,7 +54,7 @@ node.access.desktops -> node.virtual_desktops: processes
 node.access.desktops -> node.virtual_desktops.sandbox: storage=storage_limit
 node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
 node.appliance -> node.alerts: findings
-node.appliance -> node.appliance: seed=cloud_init
+node.appliance -> node.appliance: partitions=cloud_init seed=cloud_init
 node.appliance -> node.health: exposure=check_exposure home=check_home machine=check_system network=check_network
 node.appliance.updates -> node.appliance: environment=venv releases=release_info versions=installed_versions
 node.appliance.updates -> node.updates: building=build debian fetching=tuf_client publishing=tuf_repository
@@ -166,12 +166,13 @@ node.payouts -> node.payouts.address_requests: request_api request_calls request
 node.payouts -> node.payouts.batches: batch batch_api chain_state disburse estimate inbox kyc kyc_list preflight prepare
     send_problems signature_exchange signing_api
 node.payouts -> node.payouts.books: books_calls cashbook cashbook_page income received statement statement_api
-node.payouts -> node.payouts.multisig: order_api order_calls order_plans purposes router_keys setup setup_review
+node.payouts -> node.payouts.multisig: order_api order_calls order_plans purposes router_keys setup setup_review=setup
     treasury treasury_api
 node.payouts -> node.payouts.payrolls: month_close=period_close payroll payroll_api payroll_payments payroll_replacement
     recompute
 node.payouts -> node.payouts.stages: handover=double_payment router_check=double_payment stage_api stage_calls
     stage_change stage_plans
+node.payouts.multisig -> node.payouts.multisig: setup_review=setup
 node.payroll -> node.payouts.batches: attesting=kyc batch disbursing=disburse inbox preparing=prepare
 node.payroll -> node.payouts.books: income received
 node.payroll -> node.payouts.multisig: founding=setup treasury
@@ -242,6 +243,7 @@ node.tron -> node.tor: tor_forwarder=http
 node.tron -> node.tron: answers=responses asking=worker_client sending=outbox service=worker
 node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection event_reader pacing quorum receipts
     requirements scan_progress
+node.updates -> node.updates: debian_documents=debian
 node.upkeep -> node.upkeep: triggers=declaration
 node.volunteering -> node.volunteering: limits=usage
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase

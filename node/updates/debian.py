@@ -1,12 +1,15 @@
 """The Debian package of a release, for installation with apt. It contains the same wheels as an automatic update.
 
-See Debian policy 4.6, deb-control(5), dpkg-deb(1).
+See Debian policy 4.6, 12.1, 12.5 and 12.7, deb-control(5), dpkg-deb(1), and the Lintian User's Manual 2.4.
 """
 
+import gzip
 import shutil
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
+from email.utils import formatdate
+from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +19,6 @@ from node.appliance.venv import make_environment, reuse_bytecode
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import debian_maintainer
 from node.updates import build
-from node.updates.debian_documents import add_documents
 from pipeline.system_packages import packages_with_need
 
 FOLDER: Final = Path("/usr/lib/lucid-node")
@@ -82,6 +84,27 @@ if [ "$1" = remove ] && grep -qsF {place}/ /etc/systemd/system/lucid-access.serv
 fi
 find {place} -name __pycache__ -type d -prune -exec rm -rf {{}} +
 """
+_COPYRIGHT: Final = """\
+Copyright 2026 The Lucid authors
+
+Lucid is licensed under the Apache License, Version 2.0, which is in
+/usr/share/common-licenses/Apache-2.0.
+
+This package also contains the Python packages below, unchanged as their
+authors publish them on PyPI, where their source code is. Their notices are
+in the *.dist-info directories below /usr/lib/lucid-node/lib. The package av
+includes FFmpeg with x264 and x265, which are under the GNU General Public
+License; see /usr/share/common-licenses/GPL-2 and GPL-3.
+
+"""
+_CAUSED_BY_WHEELS: Final = (
+    "custom-library-search-path",
+    "embedded-library",
+    "library-not-linked-against-libc",
+    "unstripped-binary-or-object",
+)
+_LICENCE_CHARACTERS: Final = 60
+"""A longer licence field is the licence's text, not its name."""
 
 
 def built(checkout: Path, python: str, machine: str, into: Path, man_pages: Mapping[str, str] | None = None) -> Path:
@@ -129,7 +152,7 @@ def package(
         for program in ("lucid-node", "lucid-netsim"):
             (programs / program).symlink_to(f"../lib/lucid-node/bin/{program}")
         maintainer = debian_maintainer() or MAINTAINER
-        add_documents(root, prefix, version, maintainer, man_pages or {})
+        _add_documents(root, prefix, version, maintainer, man_pages or {})
         install_entry(root / "usr/share", ["lucid-node"])
         size = sum(file.lstat().st_size for file in (root / "usr").rglob("*")) // 1024
         words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": FOLDER}
@@ -147,6 +170,36 @@ def package(
     if done.returncode:
         raise UnavailableError(f"dpkg-deb could not build {target.name}: {' '.join(done.stderr.split())}")
     return target
+
+
+def _add_documents(root: Path, environment: Path, version: str, maintainer: str, man_pages: Mapping[str, str]) -> None:
+    """Write the man pages, copyright, changelog and lintian's overrides. `environment` has the bundled wheels."""
+    bundled = distributions(path=[str(folder) for folder in environment.glob("lib/*/site-packages")])
+    licences = sorted(f"{each.name} {each.version}: {_licence(each)}\n" for each in bundled)
+    changelog = (
+        f"lucid-node ({version}) unstable; urgency=medium\n\n  * Package this release.\n\n"
+        f" -- {maintainer}  {formatdate(localtime=True)}\n"
+    )
+    overrides = "".join(f"lucid-node: {tag} *usr/lib/lucid-node/lib/*\n" for tag in _CAUSED_BY_WHEELS)
+    documents = {
+        "doc/lucid-node/copyright": _COPYRIGHT + "".join(licences),
+        "doc/lucid-node/changelog.gz": changelog,
+        "lintian/overrides/lucid-node": f"# The wheels are bundled unchanged, as their hashes are pinned.\n{overrides}",
+        **{f"man/man1/{name}.gz": text for name, text in man_pages.items()},
+    }
+    for name, text in documents.items():
+        file = root / "usr/share" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        # Debian policy asks for maximum compression, and for no timestamp.
+        file.write_bytes(gzip.compress(text.encode(), mtime=0) if name.endswith(".gz") else text.encode())
+
+
+def _licence(package: Distribution) -> str:
+    """Return the name of a package's licence, from whichever field of its metadata has one."""
+    fields = package.metadata
+    classified = [text.rpartition(" :: ")[2] for text in fields.get_all("Classifier", []) if text.startswith("License")]
+    names = (*fields.get_all("License-Expression", []), *classified, *fields.get_all("License", []))
+    return next((name for name in names if 0 < len(name) <= _LICENCE_CHARACTERS), "see its notices")
 
 
 def _set_modes(root: Path) -> None:

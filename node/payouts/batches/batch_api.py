@@ -24,8 +24,7 @@ from node.payouts.batches.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress
 from node.payouts.batches.disburse import PayoutSender
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.income import ignore_progress
-from node.payouts.multisig.setup import PayoutSetup
-from node.payouts.multisig.setup_review import check_wanted, read_wanted
+from node.payouts.multisig.setup import PayoutSetup, check_wanted, read_wanted
 from node.payouts.payrolls.payroll_api import progress_reporter
 from node.tron import routers
 from node.tron.addresses import format_address, parse

@@ -19,7 +19,7 @@ from node.payouts.books.statement_api import FinalBooks
 from node.payouts.multisig.order_calls import RouterKeysAndCaps, TreasuryRequest
 from node.payouts.multisig.purposes import Purpose
 from node.payouts.multisig.reclaiming import advise_reclaim
-from node.payouts.multisig.setup_review import check_key
+from node.payouts.multisig.setup import check_key
 from node.payouts.payrolls.payroll import Payroll, part_id, payment_id
 from node.payouts.recipients import check_on_tron
 from node.text.amounts import format_amount

@@ -6,6 +6,8 @@ founder signs a new revision of the network file.
 
 Each transaction is stored in the outbox before it is sent. If the set-up is repeated after a crash, it continues with
 the same transactions, so nothing is paid twice.
+
+The options are checked first, because a mistake that is found later has already cost the fees.
 """
 
 from collections.abc import Awaitable, Callable
@@ -16,13 +18,16 @@ from consensus.ids import Address, Digest, Network, keccak256
 from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
+from node.payouts.calls import FoundPayoutsArguments
 from node.payouts.multisig.treasury import multisig_permissions
+from node.payouts.recipients import code_at, recipient_problem, refuse_key
 from node.store import Key
 from node.text.amounts import TRX, format_amount
 from node.tron import routers, transactions
-from node.tron.addresses import format_address
+from node.tron.addresses import format_address, parse
 from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.outbox import OPEN, TronOutbox
+from node.tron.reader import TronSimulator
 from node.tron.responses import OutcomeState
 from node.tron.router_state import direct_predecessors
 from node.tron.worker_client import Tron
@@ -35,6 +40,7 @@ TREASURY_SPARE: Final = 10 * TRX
 LASTS_MS: Final = 600_000
 FOUNDING: Final = "founding"
 """The outbox key prefix of these transactions."""
+DECIMALS: Final = 6
 
 
 class PayoutsWanted(NamedTuple):
@@ -47,6 +53,53 @@ class PayoutsWanted(NamedTuple):
     first_month: int
     router_version: int = 2
     """Version 1 has keys and caps that can never change."""
+
+
+def read_wanted(args: FoundPayoutsArguments) -> PayoutsWanted:
+    """Parse the options of a set-up. Keys may be given as 0x…, like all accounts of nodes. Raises UsageError."""
+    try:
+        first, second, third = map(parse, args["signers"])
+        payment_cap, day_cap = args["caps"]
+    except ValueError as error:
+        raise UsageError(
+            "setting up payouts requires a token contract, three signers, a compliance key, "
+            "two caps and a first payout period"
+        ) from error
+    if not all(0 < cap <= routers.UNLIMITED for cap in args["caps"]) or args["first_month"] < 0:
+        raise UsageError("a cap or the first payout period is out of range: give caps above 0 and a period from 0")
+    if len({first, second, third}) < 3:
+        raise UsageError("payouts need three different signers: nothing was sent")
+    return PayoutsWanted(
+        parse(args["usdt"]),
+        (first, second, third),
+        parse(args["compliance"]),
+        routers.Caps(payment_cap, day_cap),
+        args["first_month"],
+    )
+
+
+async def check_wanted(tron: TronSimulator, wanted: PayoutsWanted, treasury: Address, caller: Address) -> None:
+    """Raise UsageError unless the token counts like USDT, and the signers and the compliance key can be keys."""
+    token = format_address(wanted.usdt)
+    if not await code_at(tron, wanted.usdt, caller):
+        raise UsageError(
+            f"{token} is not a contract on the TRON network of tron.nodes: give the address of the USDT contract there"
+        )
+    decimals = await tron.view(wanted.usdt, routers.call("decimals()"), caller)
+    if decimals.refusal is not None or decimals.output != DECIMALS.to_bytes(32):
+        raise UsageError(
+            f"{token} is not a token with {DECIMALS} decimal places: give the address of the USDT contract"
+        )
+    for key in dict.fromkeys((*wanted.signers, wanted.compliance)):
+        await check_key(tron, key, treasury, caller)
+
+
+async def check_key(tron: TronSimulator, key: Address, treasury: Address, caller: Address) -> None:
+    """Raise UsageError if nobody can sign with an address that is to be a signer, compliance key or pauser."""
+    problem = recipient_problem(key, {treasury: "the network's treasury"})
+    if problem is None and await code_at(tron, key, caller):
+        problem = "it is a contract"
+    refuse_key(key, problem)
 
 
 class PayoutSetup:

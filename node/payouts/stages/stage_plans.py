@@ -17,8 +17,7 @@ from node.network_spec.network_file import NetworkTerms, period_start, stages_of
 from node.network_spec.payout_config import TETHER, LedgerMode, Payouts, is_real_usdt, ledger_mode
 from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN, PayoutStage, check_successor, last_fee_change
 from node.payouts.calls import FoundPayoutsArguments
-from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
-from node.payouts.multisig.setup_review import check_key, check_wanted, read_wanted
+from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted, check_key, check_wanted, read_wanted
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages.double_payment import first_paid_otherwise
 from node.payouts.stages.stage_calls import GO_LIVE, MIGRATE, UPGRADE, StageArguments, StageReview

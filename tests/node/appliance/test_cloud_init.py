@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.appliance.cloud_init import Seed, derive_wifi_key
-from node.appliance.partitions import boot_offset
+from node.appliance.cloud_init import Seed, boot_offset, derive_wifi_key
 from node.exits import UsageError
 from tests.node.appliance.seeds import read, required_options
 from tests.node.command_line import Typed, passphrase, typed
