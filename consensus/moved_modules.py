@@ -16,16 +16,18 @@ netsim -> netsim: explaining=explain hunting=fuzz kinds=scenario_kinds law=netwo
 netsim -> netsim.consensus: agreement=network parliament=scenarios parliament_report=report
 netsim -> netsim.engine: agenda=event_queue checks circuits clocks faults hazards=fault_injection links nodes seeds
     tape=replay verify world
-netsim -> netsim.peers: adversaries expectations figures flooding measures=metrics overlay=setup report
-    siege=gossip_attacks siege_report=gossip_attacks_report
+netsim -> netsim.peers: adversaries expectations figures flooding=gossip_attack_nodes measures=metrics overlay=setup
+    report siege=gossip_attacks siege_report=gossip_attacks_report
 netsim -> netsim.replicas: census durability durability_report keeper=holder liars=adversaries population
 netsim -> netsim.results: batch comparison live page significance telling=lines versus=batch_comparison
 netsim -> netsim.rewards: economy economy_report operators poot=cases strategies
 netsim.consensus -> netsim.consensus: society=network trials=scenarios trials_report=report
 netsim.engine -> netsim.engine: agenda=event_queue hazards=fault_injection mishaps=fault_types tape=replay
-netsim.peers -> netsim.peers: measures=metrics siege=gossip_attacks siege_report=gossip_attacks_report stage=setup
+netsim.peers -> netsim.peers: flooding=gossip_attack_nodes measures=metrics siege=gossip_attacks
+    siege_report=gossip_attacks_report stage=setup
 netsim.replicas -> netsim.replicas: liars=adversaries
 netsim.results -> netsim.results: beside=comparison_page pictures=png versus=batch_comparison
+netsim.rewards -> netsim: findings=evidence
 node -> consensus: timeline=calendar
 node -> node.chain: admitting=registration_pow
 node -> node.commands: known_nodes qr

@@ -28,7 +28,6 @@ from netsim.results.metrics import Metric
 from netsim.results.run import Report, Run
 from netsim.results.verdict import RateFinding, conclude
 from netsim.rewards import cases, economy_report
-from netsim.rewards.findings import weigh_rewards
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replica_protocol.host_messages import Stored
@@ -319,7 +318,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "ever_led": Metric("Nodes that led at least once", "% of nodes", 100),
         },
         subjects.of_economy,
-        weigh_rewards,
+        evidence.of_economy,
         means={"share": "percentage of the work that the operator does"},
         has_slots=True,
         leaves_tape=False,
