@@ -247,7 +247,7 @@ node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection ev
     requirements scan_progress
 node.updates -> node.updates: debian_documents=debian
 node.upkeep -> node.upkeep: triggers=declaration
-node.volunteering -> node.volunteering: limits=usage
+node.volunteering -> node.volunteering: limits=owners usage=owners
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth

@@ -10,7 +10,7 @@ from node.home.settings import Config
 from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS
 from node.overlay.replica_protocol.host_messages import StoragePolicy
-from node.volunteering.usage import owner_limits
+from node.volunteering.owners import owner_limits
 
 CONTRIBUTED_MB: Final = 100
 """The witnessed work per epoch that makes a node contributing. An offer alone costs nothing, so it does not count."""

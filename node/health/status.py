@@ -60,7 +60,7 @@ from node.store.reading import Reader, has_store
 from node.text.console import format_count, shell_word
 from node.upkeep.problems import upkeep_problems
 from node.volunteering.calls import ReplicaHandover
-from node.volunteering.usage import owners_on_disk
+from node.volunteering.owners import owners_on_disk
 from pipeline.clock import wall_ms
 
 OVERDUE_MAX: Final = 200

@@ -8,7 +8,7 @@ from node.control.server import ControlServer, Request
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replicas.replicate import Replicator
 from node.volunteering.calls import OWNERS, OwnerList, ReplicaHandover
-from node.volunteering.usage import owner_rows
+from node.volunteering.owners import owner_rows
 
 
 class OwnersApi:

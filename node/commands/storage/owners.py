@@ -14,7 +14,7 @@ from node.text.console import Console, size
 from node.text.value_parsers import InvalidValueError
 from node.volunteering.calls import OwnerRow
 from node.volunteering.explanations import describe_handover
-from node.volunteering.usage import limit_owner, list_owners, parse_limit
+from node.volunteering.owners import limit_owner, list_owners, parse_limit
 
 _HANDED_OVER: Final = "are deleted only after other members have taken them over. The node need not be restarted."
 

@@ -9,7 +9,7 @@ from fastapi.responses import Response
 from consensus.ids import NodeId
 from node.exits import UsageError
 from node.text import value_parsers
-from node.volunteering.usage import limit_owner, list_owners, parse_limit
+from node.volunteering.owners import limit_owner, list_owners, parse_limit
 from node.web.auth import OPERATOR, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on

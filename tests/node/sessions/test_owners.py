@@ -13,7 +13,7 @@ from node.home.settings import Config
 from node.overlay.replica_protocol.replica_frames import SPACE_REFUSALS
 from node.overlay.replicas.excess import HandoverState
 from node.volunteering.explanations import describe_handover, describe_refusals
-from node.volunteering.usage import limit_owner, owner_limits
+from node.volunteering.owners import limit_owner, owner_limits
 from tests.node.overlay.replica_world import node_id
 from tests.system.homes import typed, typed_here
 
