@@ -77,7 +77,7 @@ class SharingMessageKind(IntEnum):
     ASK = ord("A")
     """Guest: the name of a requested right."""
     AGAIN = ord("G")
-    """Owner: an offer to reconnect later. The guest's node then fetches the agreement (node.sharing.reconnecting.exchanges)."""
+    """Owner: an offer to reconnect later. The guest's node then fetches the agreement (node.sharing.reconnecting)."""
     SOUND = ord("s")
     """Owner: a fragment of the desktop's sound, as it is recorded."""
     PICTURE = ord("x")

@@ -63,7 +63,7 @@ PLAIN_VALUES: Final = {
         *("guest_text: text", "invite: link", "overview: key"),
     },
     "quoted where it is built": {"payout_kyc: command"},
-    "package names": {"install_command(packages(missing))", "install_command('tpm2-tools')", "ocr_check: command"},
+    "package names": {"install_command(packages(missing))", "install_command('tpm2-tools')", "languages: command"},
     "account names, which have no special characters": {"accounts: name", "accounts: account"},
 }
 PARSER: Final = parser()
