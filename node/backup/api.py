@@ -4,16 +4,16 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from node.backup import calls
+from node.backup.upkeep import BACKUP, DRILL, ERASURE, FULL_DRILL, READ_BACK
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
-from node.upkeep.schedule import UpkeepJob
 
 if TYPE_CHECKING:
     from node.backup_destinations.paths import BackupPaths
     from node.upkeep.scheduler import UpkeepScheduler
 
-_TESTS: Final = (UpkeepJob.DRILL, UpkeepJob.FULL_DRILL)
-_JOBS: Final = (UpkeepJob.BACKUP, *_TESTS)
+_TESTS: Final = (DRILL, FULL_DRILL)
+_JOBS: Final = {job.name: job for job in (BACKUP, *_TESTS)}
 
 
 class BackupApi:
@@ -30,35 +30,35 @@ class BackupApi:
     async def _backups(self, request: Request[calls.BackupsArguments]) -> calls.BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running or queued."""
         wanted = request.args.get("do")
-        if wanted == UpkeepJob.ERASURE:
+        if wanted == ERASURE.name:
             erasures = await self._erase()
             return {**self._activity(), "erasures": erasures}
         if not self._is_enabled():
             raise UsageError("no backup destination is in use: set backup.to, and restart the node if the web UI asks")
         if wanted:
-            if wanted not in _JOBS:
+            if (job := _JOBS.get(wanted)) is None:
                 raise UsageError(f"the argument do must be one of {', '.join(_JOBS)}")
             for test in _TESTS:
                 self._upkeep.outcomes.pop(test, None)
-            if wanted == UpkeepJob.BACKUP or wanted not in self._upkeep.running:  # a running backup may miss a new disk
-                self._upkeep.request(UpkeepJob(wanted))
+            if job is BACKUP or job not in self._upkeep.running:  # a running backup may miss a new disk
+                self._upkeep.request(job)
         return self._activity()
 
     async def _erase(self) -> list[calls.ErasureRow]:
         if not self._paths.state.exists():  # this node has never made a backup
             return []
-        outcome = await self._upkeep.run_now(UpkeepJob.ERASURE)
+        outcome = await self._upkeep.run_now(ERASURE)
         if outcome.problem:
             raise UnavailableError(f"deleted sessions were not removed from the backups: {outcome.problem}")
         return list(outcome.result)
 
     def _activity(self) -> calls.BackupsResult:
         upkeep = self._upkeep
-        doing = next((job for job in (*upkeep.running, *upkeep.requested) if job in _JOBS), None)
-        result: calls.BackupsResult = {"doing": doing}
+        doing = next((job for job in (*upkeep.running, *upkeep.requested) if job.name in _JOBS), None)
+        result: calls.BackupsResult = {"doing": doing.name if doing else None}
         if doing is not None and (run := upkeep.running.get(doing)) and run.progress[1]:
             result["progress"] = list(run.progress)
-        if UpkeepJob.READ_BACK in upkeep.running:
+        if READ_BACK in upkeep.running:
             result["is_reading_back"] = True
         for test in _TESTS:
             if (outcome := upkeep.outcomes.get(test)) and outcome.obstacle:

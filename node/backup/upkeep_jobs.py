@@ -22,18 +22,13 @@ from node.exits import CommandError
 from node.files.state_file import FileChecks
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
-from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
+from node.upkeep.declaration import UpkeepOutcome
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
 
 _NO_DISK: Final = "no backup disk is connected: connect one that `lucid-node backup destinations` lists"
-_SCOPES: Final = {
-    UpkeepJob.DRILL: CheckScope.SAMPLE,
-    UpkeepJob.FULL_DRILL: CheckScope.FULL,
-    UpkeepJob.READ_BACK: CheckScope.DAILY,
-}
 
 
 def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> UpkeepOutcome:
@@ -57,11 +52,11 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
 
 
 def check_job(
-    home: Home, secrets: Secrets, job: UpkeepJob, now: int, progress: ProgressCallback, checks: FileChecks | None
+    home: Home, secrets: Secrets, scope: CheckScope, now: int, progress: ProgressCallback, checks: FileChecks | None
 ) -> UpkeepOutcome:
     """Check and repair the connected destinations. Damage is each check's own result. Raises CommandError."""
     targets = connected_destinations(home)
-    if job is UpkeepJob.READ_BACK:
+    if scope is CheckScope.DAILY:
         locations = backup_targets(home.backups, home.config().backup_to)
         due = {locations.get(key) for key in find_destinations(home.backups, home.config(), now).unchecked}
         targets = [config for config in targets if config.backup_to in due]
@@ -72,7 +67,7 @@ def check_job(
     for config in targets:
         try:
             with open_known(home, config) as store:
-                check_and_repair(source, secrets, store, options_from_config(home, config), _SCOPES[job], progress)
+                check_and_repair(source, secrets, store, options_from_config(home, config), scope, progress)
         except BackupRunningError as error:
             waiting["lock"] = str(error)
         except (CommandError, OSError) as error:
@@ -97,14 +92,14 @@ def main(folder: str, fd: str, work: str) -> int:
     home = Home(Path(folder))
     secrets = receive_keys(home, fd)
     try:
-        if work == UpkeepJob.ERASURE:
+        if work == "erase":
             outcome = erasure_job(home, secrets)
             json.dump({"erasures": outcome.result, "warnings": [], "is_final": not outcome.waiting}, sys.stdout)
             return 0
-        if work == UpkeepJob.BACKUP:
+        if work == "backup":
             outcome = back_up_job(home, secrets, lambda _done, _total: None, None)
         else:
-            outcome = check_job(home, secrets, UpkeepJob.DRILL, wall_ms(), lambda _done, _total: None, None)
+            outcome = check_job(home, secrets, CheckScope.SAMPLE, wall_ms(), lambda _done, _total: None, None)
     except CommandError as error:
         outcome = UpkeepOutcome(str(error))
     sys.stdout.write(outcome.obstacle)

@@ -25,6 +25,7 @@ from consensus.ids import NodeId
 from node.admin_log.signing import keep_signed
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
+from node.backup.upkeep import BACKUP, READ_BACK
 from node.backup_destinations.paths import BackupPaths
 from node.control.declaration import NoFields
 from node.control.server import Request
@@ -35,6 +36,7 @@ from node.daemon.self_repair import SelfRepair
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import UNAVAILABLE, CommandError
 from node.files.failures import reporting_failure
+from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.joining.founding import FoundingApi
@@ -48,6 +50,7 @@ from node.overlay.machine import Received
 from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
+from node.search.upkeep import INDEX
 from node.sessions.deletions.deletion import wait_for_deletion
 from node.sessions.deletions.queries import needs_cleanup
 from node.sessions.keys.key_api import KeyApi
@@ -55,12 +58,13 @@ from node.sessions.library import CLEANUP, CLEANUP_FAILED, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.storage.offload import ChunkOffloader, clear_offload_failures
 from node.sessions.storage.tiers import offload_settings
+from node.sessions.upkeep import RECOVERY, RETENTION, count_sessions
 from node.sharing.policies.policy_file import enclose_saved_policies
 from node.tor.interface import Tor
 from node.transport.setup import OpenTransport, exit_socks_endpoint, open_standalone_tor, open_transport
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.declaration import SessionCounts, UpkeepJob
+from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import OwnStore, UpkeepScheduler
-from node.upkeep.state import SessionCounts, count_sessions
 from node.wallet.vault import Secrets
 
 if TYPE_CHECKING:
@@ -132,7 +136,7 @@ class _RestartLoop:
         self._is_ready = False
         self._repair = SelfRepair(home, log, self._supervision, self._pause, lambda: self._shutdown.deadline < math.inf)
         self.upkeep = UpkeepScheduler(
-            home, UpkeepHost.DAEMON, self._current_keys, log, lambda: exit_socks_endpoint(home, reloader.config)
+            home, UPKEEP, UpkeepHost.DAEMON, self._current_keys, log, lambda: exit_socks_endpoint(home, reloader.config)
         )
         self._store: OwnStore
         """The open store, as upkeep uses it."""
@@ -168,7 +172,7 @@ class _RestartLoop:
                 run_daemons = await self._open_transport(stack, opened)
                 with reporting_failure(self._home.path, CLEANUP, CLEANUP_FAILED):
                     await self._reclaim(opened)
-            self._store = OwnStore(partial(_count_sessions, opened), self._reloader.has_backups)
+            self._store = OwnStore(partial(_count_sessions, opened), self._may_start_job)
             await stack.enter_async_context(self.upkeep.using(self._store))
             self._shutdown = trio.CancelScope()
             with self._shutdown as scope:
@@ -278,10 +282,13 @@ class _RestartLoop:
         await trio.sleep(ANSWER_S)
         nursery.cancel_scope.cancel()
 
+    def _may_start_job(self, job: UpkeepJob) -> bool:
+        return job not in {BACKUP, READ_BACK} or self._reloader.has_backups()
+
     async def _provide_store_jobs(self, jobs: StoreJobs) -> None:
         """Let upkeep use a daemon's components, and tell it of each deletion, until that daemon ends."""
-        self._store.jobs = {UpkeepJob.RECOVERY: jobs.recover, UpkeepJob.RETENTION: jobs.expire}
-        self.upkeep.request(UpkeepJob.RETENTION)  # the daemon may have started with another setting
+        self._store.jobs = {RECOVERY: jobs.recover, RETENTION: jobs.expire}
+        self.upkeep.request(RETENTION)  # the daemon may have started with another setting
         try:
             while True:
                 await wait_for_deletion()
@@ -289,7 +296,7 @@ class _RestartLoop:
                 self.upkeep.wake()
         finally:
             self._store.jobs = {}
-            await self.upkeep.interrupt(UpkeepJob.RECOVERY, UpkeepJob.RETENTION)
+            await self.upkeep.interrupt(RECOVERY, RETENTION)
 
     def _start_offloading(self, opened: OpenHome, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
@@ -332,7 +339,7 @@ class _RestartLoop:
         FoundingApi(self._home, self._secrets.identity).register(daemon.control)
         self._reloader.register(daemon.control)
         self._search = SearchFeature(
-            daemon.opened, daemon.annotations, daemon.control, partial(self.upkeep.request, UpkeepJob.INDEX)
+            daemon.opened, daemon.annotations, daemon.control, partial(self.upkeep.request, INDEX)
         )
 
     def _on_new_keys(self, secrets: Secrets) -> None:

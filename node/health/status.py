@@ -32,6 +32,7 @@ from node.control.client import (
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
+from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
 from node.home.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
 from node.network_spec.membership import joined_network, ledger_mode_of
@@ -408,7 +409,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
 
 def failed_work(home: Home) -> dict[str, str]:
     """Return the reported failures, those of upkeep, and a missing replica disk that no daemon has reported."""
-    failures = load_failures(home.path) | upkeep_problems(home, wall_ms())
+    failures = load_failures(home.path) | upkeep_problems(home, UPKEEP.jobs, wall_ms())
     if DISK_FAILURE not in failures and os.path.exists(home.network) and (problem := find_missing_disk(home)):
         failures[DISK_FAILURE] = problem
     return failures

@@ -6,12 +6,14 @@ from typing import Final, TypeVar
 
 import trio
 
+from node.backup.upkeep import BACKUP
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.jobs import at_login
 from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.declaration import UpkeepCatalog
+from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets
@@ -24,8 +26,9 @@ _Result = TypeVar("_Result")
 class LoginUpkeep:
     """The keys of a login's recorder, and the upkeep that it runs with them."""
 
-    def __init__(self, home: Home, passphrase_file: str | None) -> None:
+    def __init__(self, home: Home, jobs: UpkeepCatalog, passphrase_file: str | None) -> None:
         self._home = home
+        self._jobs = jobs
         self._passphrase_file = passphrase_file
         self._unlocked: tuple[bytes, Secrets] | None = None
 
@@ -41,13 +44,13 @@ class LoginUpkeep:
         if self._unlocked is None:
             return await work()
         upkeep = UpkeepScheduler(
-            self._home, UpkeepHost.LOGIN, lambda: trio.to_thread.run_sync(self.unlock), EventLog("warning")
+            self._home, self._jobs, UpkeepHost.LOGIN, lambda: trio.to_thread.run_sync(self.unlock), EventLog("warning")
         )
         async with bare_nursery() as nursery:
             nursery.start_soon(upkeep.run)
             result = await work()
             with trio.move_on_after(LAST_BACKUP_S), suppress(CommandError):  # `doctor` reports invalid settings
                 if self._home.config().backup_to:
-                    await upkeep.complete(UpkeepJob.BACKUP)
+                    await upkeep.complete(BACKUP)
             nursery.cancel_scope.cancel()
         return result

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import trio
 
 from node.home.data_directory import Home
-from node.upkeep.schedule import UpkeepJob, UpkeepOutcome
+from node.upkeep.declaration import UpkeepJob, UpkeepOutcome
 from node.wallet.child_keys import offer_keys
 from node.wallet.vault import Secrets
 from pipeline.child import child
@@ -17,7 +17,9 @@ from pipeline.programs import python_command
 Progress = Callable[[int, int], None]
 
 
-async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, progress: Progress) -> UpkeepOutcome:
+async def run_in_child(
+    program: str, home: Home, job: UpkeepJob, secrets: Secrets | None, progress: Progress
+) -> UpkeepOutcome:
     """Run a job to its end. Cancelling kills the process, which every job survives. Raises OSError."""
     outcome = None
     with ExitStack() as stack:
@@ -25,7 +27,7 @@ async def run_in_child(home: Home, job: UpkeepJob, secrets: Secrets | None, prog
         reading, writing = os.pipe()
         output = stack.enter_context(closing(trio.lowlevel.FdStream(reading)))
         childs_end = stack.enter_context(os.fdopen(writing, "wb"))
-        command = python_command("node.health.upkeep_catalog", home.path, job, *keys)
+        command = python_command(program, home.path, job.name, *keys)
         async with child(command, pass_fds=keys, stdout=writing, stderr=2) as running:
             childs_end.close()
             rest = b""

@@ -6,14 +6,13 @@ from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import trio
 
 from consensus.backoff import doubled
 from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import DesktopAlerts
-from node.backup.checks.due import Destinations, find_destinations
 from node.exits import CommandError
 from node.files.failures import clear_failure, report_failure
 from node.home.data_directory import Home
@@ -26,11 +25,19 @@ from node.runtime.log import EventLog
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.text.console import span
 from node.transport.setup import open_exit_socks
-from node.upkeep.declaration import INDEX_OFF, read_triggers
+from node.upkeep.declaration import (
+    STORE_LANE,
+    DiskProbe,
+    SessionCounts,
+    TriggerInputs,
+    UpkeepCatalog,
+    UpkeepJob,
+    UpkeepOutcome,
+)
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
-from node.upkeep.state import SessionCounts, forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
+from node.upkeep.schedule import UpkeepHost, due_jobs, read_triggers
+from node.upkeep.state import forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
@@ -40,11 +47,7 @@ DISK_POLL_S: Final = 40.0
 HANDOVER_S: Final = 60.0
 """How long a daemon waits for the previous host. One that is frozen lets go as soon as it continues."""
 FIRST_CHECK_S: Final = 300.0
-"""The delay of the first health check, in which tor connects and the other jobs catch up."""
-STAMPING_S: Final = 60.0
-"""How long missing timestamps are left to the recorder, which requests them itself after sealing."""
-_KEYLESS: Final = frozenset({UpkeepJob.SURVEY, UpkeepJob.TIMESTAMPS, UpkeepJob.HEALTH})
-_DISKS: Final = "upkeep-disks"
+"""The delay of the monitor's first run, in which tor connects and the other jobs catch up."""
 
 
 @dataclass(slots=True)
@@ -52,7 +55,7 @@ class OwnStore:
     """The store of a daemon. No child can write to it, so the jobs that do run in the daemon itself."""
 
     count: Callable[[], SessionCounts]
-    may_back_up: Callable[[], bool]
+    may_start: Callable[[UpkeepJob], bool]
     jobs: Mapping[UpkeepJob, Callable[[], Awaitable[UpkeepOutcome]]] = field(default_factory=dict)
 
 
@@ -76,6 +79,7 @@ class UpkeepScheduler:
     def __init__(
         self,
         home: Home,
+        catalog: UpkeepCatalog,
         host: UpkeepHost,
         keys: Callable[[], Awaitable[Secrets]],
         log: EventLog,
@@ -83,6 +87,8 @@ class UpkeepScheduler:
         now: Callable[[], int] = wall_ms,
     ) -> None:
         self._home = home
+        self._program = catalog.program
+        self._jobs = [job for job in catalog.jobs if not (job.is_survey and host is UpkeepHost.DAEMON)]
         self._host = host
         self._keys = keys
         self._log = log
@@ -91,12 +97,12 @@ class UpkeepScheduler:
         self._settings = SettingsFollower(home, Config())
         self._state = load_upkeep(home)
         self._store: OwnStore | None = None
-        self._destinations: Destinations | None = None
+        self._probed = dict[DiskProbe[Any], Any]()
         self._not_before = dict[UpkeepJob, float]()
         self._is_host = False
         self._woken = trio.Event()
         self._polled = trio.Event()
-        self._disks_changed = trio.Event()
+        self._disks_changed = {job.probe: trio.Event() for job in self._jobs if job.probe}
         self.requested = list[UpkeepJob]()
         self.running = dict[UpkeepJob, JobRun]()
         self.outcomes = dict[UpkeepJob, UpkeepOutcome]()
@@ -120,14 +126,14 @@ class UpkeepScheduler:
 
     @asynccontextmanager
     async def using(self, store: OwnStore) -> AsyncIterator[None]:
-        """Let a daemon's jobs run during the block. Outside it, only the health check runs."""
+        """Let a daemon's jobs run during the block. Outside it, only the monitor runs."""
         self._store = store
         self.wake()
         try:
             yield
         finally:
             self._store = None
-            await self.interrupt(*(job for job in UpkeepJob if job is not UpkeepJob.HEALTH))
+            await self.interrupt(*(job for job in self.running if not job.is_monitor))
 
     async def interrupt(self, *jobs: UpkeepJob) -> None:
         """End the current runs of these jobs, which stay due."""
@@ -149,14 +155,15 @@ class UpkeepScheduler:
             await self._wait_for_turn(lock)
             self._log.info("upkeep.started", host=self._host.value)
             self._state = load_upkeep(self._home)
-            self._destinations = None
-            self._not_before[UpkeepJob.HEALTH] = trio.current_time() + FIRST_CHECK_S
+            self._probed = {}
+            self._not_before |= {job: trio.current_time() + FIRST_CHECK_S for job in self._jobs if job.is_monitor}
             self._is_host = True
             try:
                 async with bare_nursery() as nursery:
                     tasks = SupervisedTasks(nursery, supervisor)
                     tasks.keep("alerts", self._deliver_alerts)
-                    tasks.keep("backup disks", self._watch_disks)
+                    for probe in self._disks_changed:
+                        tasks.keep(probe.title, partial(self._watch_disks, probe))
                     await supervisor.supervise("upkeep", partial(self._schedule, lock, nursery))
                     nursery.cancel_scope.cancel()
             finally:
@@ -186,23 +193,21 @@ class UpkeepScheduler:
             if self._state != saved:
                 saved = deepcopy(self._state)
                 await trio.to_thread.run_sync(save_upkeep, self._home, saved)
-            has_store = any(RULES[job].lane == "store" for job in self.running)  # a starting daemon needs it soon
+            has_store = any(job.lane == STORE_LANE for job in self.running)  # a starting daemon needs it soon
             with trio.move_on_after(1 if has_store else POLL_S[self._host]):
                 await self._woken.wait()
 
     def _start_due_jobs(self, nursery: trio.Nursery) -> None:
         triggers = self._triggers()
-        if (
-            triggers.get(UpkeepJob.INDEX) == INDEX_OFF
-            and (run := self.running.get(UpkeepJob.INDEX))
-            and run.trigger != INDEX_OFF
-        ):
-            run.scope.cancel()
+        for job, run in self.running.items():
+            if job.urgent_trigger and triggers.get(job) == job.urgent_trigger != run.trigger:
+                run.scope.cancel()
         due = due_jobs(self._state["jobs"], triggers, self._host, self._now())
-        if UpkeepJob.TIMESTAMPS in due:
-            self._not_before.setdefault(UpkeepJob.TIMESTAMPS, trio.current_time() + STAMPING_S)
-        else:
-            self._not_before.pop(UpkeepJob.TIMESTAMPS, None)
+        for job in self._jobs:
+            if job.delay_s and job in due:
+                self._not_before.setdefault(job, trio.current_time() + job.delay_s)
+            elif job.delay_s:
+                self._not_before.pop(job, None)
         for job in (*self.requested, *due):
             if self._may_start(job):
                 with suppress(ValueError):
@@ -215,29 +220,26 @@ class UpkeepScheduler:
         if self._store is not None:
             try:
                 self._state["sessions"] = self._store.count()
-            except Exception as error:  # the health check must still run, to report the store
-                self._log.error("upkeep.failed", job=UpkeepJob.SURVEY.value, reason=repr(error))
-        config = self._settings.current()
-        triggers = read_triggers(self._home, config, self._state["sessions"], self._destinations or Destinations())
-        if self._host is UpkeepHost.DAEMON:
-            triggers.pop(UpkeepJob.SURVEY, None)
-        if self._destinations is not None:
+            except Exception as error:  # the monitor must still run, to report the store
+                self._log.error("upkeep.failed", job="survey", reason=repr(error))
+        inputs = TriggerInputs(self._home, self._settings.current(), self._state["sessions"], self._probed)
+        triggers = read_triggers(self._jobs, inputs)
+        if self._probed.keys() == self._disks_changed.keys():
             forget_other_jobs(self._state, {*triggers, *self.running})
         return triggers
 
     def _may_start(self, job: UpkeepJob) -> bool:
-        lane = RULES[job].lane
-        if any(RULES[other].lane == lane for other in self.running):
+        if any(other.lane == job.lane for other in self.running):
             return False
         if trio.current_time() < self._not_before.get(job, -math.inf):
             return False
-        if lane == "backup" and self._destinations is None:
+        if job.probe and job.probe not in self._probed:
             return False
-        if self._host is not UpkeepHost.DAEMON or job is UpkeepJob.HEALTH:
+        if self._host is not UpkeepHost.DAEMON or job.is_monitor:
             return True
-        if self._store is None or (lane == "store" and job not in self._store.jobs):
+        if self._store is None or (job.lane == STORE_LANE and job not in self._store.jobs):
             return False
-        return job not in {UpkeepJob.BACKUP, UpkeepJob.READ_BACK} or self._store.may_back_up()
+        return self._store.may_start(job)
 
     async def _run_and_note(self, job: UpkeepJob) -> None:
         run = self.running[job]
@@ -247,9 +249,9 @@ class UpkeepScheduler:
                 outcome = self.outcomes[job] = await self.run_now(job, run)
                 note_end(self._home, self._state, job, run.trigger, outcome, self._now())
                 if outcome.problem:
-                    self._log.warning("upkeep.failed", job=job.value, reason=outcome.problem)
-                if RULES[job].lane == "backup":
-                    self._disks_changed.set()
+                    self._log.warning("upkeep.failed", job=job.name, reason=outcome.problem)
+                if job.probe:
+                    self._disks_changed[job.probe].set()
         finally:
             del self.running[job]
             run.ended.set()
@@ -257,10 +259,9 @@ class UpkeepScheduler:
 
     async def run_now(self, job: UpkeepJob, run: JobRun | None = None) -> UpkeepOutcome:
         """Run a job without waiting for its lane, and end it if it hangs."""
-        last = self._state["jobs"].get(job)
+        last = self._state["jobs"].get(job.name)
         failures = max(0, last["retries"]) if last and last["problem"] else 0
-        silence_s = RULES[job].silence_s
-        silence_s = doubled(silence_s, 8 * silence_s, failures)  # it may only be slow
+        silence_s = doubled(job.silence_s, 8 * job.silence_s, failures)  # it may only be slow
 
         def on_progress(done: int, total: int) -> None:
             watchdog.deadline = trio.current_time() + silence_s
@@ -271,36 +272,33 @@ class UpkeepScheduler:
             try:
                 if self._store is not None and job in self._store.jobs:
                     return await self._store.jobs[job]()
-                secrets = None if job in _KEYLESS else await self._keys()
-                return await run_in_child(self._home, job, secrets, on_progress)
+                secrets = await self._keys() if job.needs_keys else None
+                return await run_in_child(self._program, self._home, job, secrets, on_progress)
             except Exception as error:
                 return UpkeepOutcome(explain(error, [self._home.path])[0] or repr(error))
         return UpkeepOutcome(f"it made no progress for {span(int(silence_s * 1000))}: check the disks and the network")
 
-    async def _watch_disks(self) -> None:
-        """Look for destinations in a thread, because a network file system or a failing disk can hang."""
+    async def _watch_disks(self, probe: DiskProbe[Any]) -> None:
         thread = trio.CapacityLimiter(1)
         while True:
-            self._disks_changed = trio.Event()
-            reachable, problem = (
-                self._destinations or Destinations(),
-                "a disk does not respond: reconnect or unmount it",
-            )
+            changed = self._disks_changed[probe] = trio.Event()
+            reachable = self._probed.get(probe, probe.no_disks)
+            problem = "a disk does not respond: reconnect or unmount it"
             with trio.move_on_after(DISK_POLL_S):
-                find = partial(find_destinations, self._home.backups, self._settings.current(), self._now())
+                find = partial(probe.find, self._home, self._settings.current(), self._now())
                 try:
                     reachable, problem = await trio.to_thread.run_sync(find, abandon_on_cancel=True, limiter=thread), ""
-                except Exception as error:  # backups must still be tried
+                except Exception as error:  # the jobs must still be tried
                     problem = explain(error, [self._home.path])[0]
             if problem:
-                report_failure(self._home.path, _DISKS, f"backup disks cannot be detected: {problem}")
+                report_failure(self._home.path, probe.activity, f"{probe.title} cannot be detected: {problem}")
             else:
-                clear_failure(self._home.path, _DISKS)
-            if reachable != self._destinations:
-                self._destinations = reachable
+                clear_failure(self._home.path, probe.activity)
+            if reachable != self._probed.get(probe):
+                self._probed[probe] = reachable
                 self.wake()
             with trio.move_on_after(DISK_POLL_S):
-                await self._disks_changed.wait()
+                await changed.wait()
 
     async def _deliver_alerts(self) -> None:
         """Deliver in a thread, so that alerts go out even when no process can be started."""

@@ -16,13 +16,14 @@ import pytest
 
 from node.cli import main
 from node.commands.desktop.timestamps import ask_once
+from node.health.upkeep import HEALTH
 from node.home.data_directory import Home
 from node.sessions.timestamps.files import TimestampFiles
 from node.sessions.timestamps.stamper import pending_jobs
 from node.text.console import Console
 from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.schedule import UpkeepHost
 from tests.node.tor.conftest import PrivateTor
 from tests.node.upkeep.single_pass import run_pass
 from tests.pipeline.authorities import CA, TIME_STAMPING, Authority, certify, reply, serving, stamp
@@ -183,7 +184,7 @@ def test_upkeep_requests_missing_timestamps(owner: Owner) -> None:
     session = owner.record()
     assert len(owner.tokens(session)) == 2
     second.response = None
-    run_pass(owner.home, None, UpkeepHost.LOGIN, skip={UpkeepJob.HEALTH})
+    run_pass(owner.home, None, UpkeepHost.LOGIN, skip={HEALTH})
     assert len(owner.tokens(session)) == 4
 
 

@@ -40,6 +40,7 @@ from node.runtime.log import EventLog
 from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
+from node.upkeep.declaration import UpkeepCatalog
 from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import UpkeepScheduler
 from node.wallet.passphrases import vault_bytes
@@ -211,7 +212,9 @@ async def open_listener(
         outer.cancel_scope.cancel()
 
 
-async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidden: str = "") -> None:
+async def serve_access(
+    home: Home, jobs: UpkeepCatalog, passphrase: bytes | None, log: EventLog, hidden: str = ""
+) -> None:
     """Wait for devices and run upkeep until a signal. `hidden` is the passphrase's file. Raises CommandError."""
     home.check()
     home = home.with_last_valid_settings()
@@ -228,7 +231,7 @@ async def serve_access(home: Home, passphrase: bytes | None, log: EventLog, hidd
                 publication = Publication(home, listener.port, log, outer)
                 listener.visits.on_drop = publication.request_probe
                 await nursery.start(_control(home, listener, publication, log).serve)
-                upkeep = UpkeepScheduler(home, UpkeepHost.ACCESS, listener.keys.current, log)
+                upkeep = UpkeepScheduler(home, jobs, UpkeepHost.ACCESS, listener.keys.current, log)
                 listener.reports.on_alert = listener.visits.on_sealed = upkeep.wake
                 outer.start_soon(upkeep.run)
                 nursery.start_soon(_follow, listener, publication)

@@ -37,6 +37,7 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
     import trio
 
     from node.access.listening.listener import serve_access
+    from node.health.upkeep_catalog import UPKEEP
     from node.jobs.locked_keys import reporting_locked_keys
     from node.runtime.log import EventLog
     from node.wallet.passphrases import passphrase_of, vault_bytes
@@ -44,7 +45,7 @@ def run_serve(args: argparse.Namespace, home: Home, _console: Console) -> int:
     home.check()
     with reporting_locked_keys(home):
         phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
-    trio.run(serve_access, home, phrase, EventLog(), passphrase_file(args.passphrase_file) or "")
+    trio.run(serve_access, home, UPKEEP, phrase, EventLog(), passphrase_file(args.passphrase_file) or "")
     return DONE
 
 

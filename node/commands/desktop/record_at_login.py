@@ -9,6 +9,7 @@ import trio
 
 from node.commands.desktop.record_terminal import RecordTerminal
 from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
+from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home, display
 from node.jobs import at_login
 from node.jobs.locked_keys import reporting_locked_keys
@@ -51,7 +52,7 @@ def _record_or_report(request: RecordRequest, passphrase_file: str | None, home:
         console.warn(f"lucid-node: {error}")
         console.result(error.to_json())
 
-    upkeep = LoginUpkeep(home, passphrase_file)
+    upkeep = LoginUpkeep(home, UPKEEP, passphrase_file)
     code = entrypoint.run(partial(_record, request, upkeep, home, console), fail, [home.path])
     if failures and failures[0].error_id != ErrorId.INTERRUPTED:
         trio.run(upkeep.beside, partial(at_login.report_failure, home, str(failures[0])))

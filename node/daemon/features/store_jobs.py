@@ -9,7 +9,7 @@ from node.sessions.deletions.queries import needs_cleanup
 from node.sessions.deletions.retention import Retention
 from node.sessions.deletions.worker import log_retention
 from node.sessions.recording.open_sessions import OpenSessions
-from node.upkeep.schedule import UpkeepOutcome
+from node.upkeep.declaration import UpkeepOutcome
 
 
 @dataclass(frozen=True, slots=True)

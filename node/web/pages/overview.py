@@ -8,19 +8,20 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.alerts.findings import Finding
+from node.backup.upkeep import BACKUP, BACKUP_LANE
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.files.failures import activity_for
 from node.health.calls import STATUS
 from node.health.doctor import check_daemon, run_checks, status_findings
 from node.health.isolation import reaches_no_member
 from node.health.status import protection_status, status_of
+from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.sessions.protection import KnownBackups
 from node.sessions.recording.pause_control import recorder_state, screen_recorders
 from node.sharing.calls import DESKS
-from node.upkeep.schedule import UpkeepJob
 from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
@@ -95,10 +96,9 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
 
 def _name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[str, str]) -> list[tuple[str, Finding]]:
     """Give the failed jobs that work on backups a code of their own, for which the page has advice and a link."""
-    jobs = UpkeepJob.BACKUP, UpkeepJob.ERASURE, UpkeepJob.READ_BACK, UpkeepJob.DRILL, UpkeepJob.FULL_DRILL
-    messages = {failed_work.get(activity_for("upkeep", job)) for job in jobs}
+    messages = {failed_work.get(activity_for("upkeep", job.name)) for job in UPKEEP.jobs if job.lane == BACKUP_LANE}
     if any(finding.code == "backup.failed" for _, finding in findings):
-        repeated = failed_work.get(activity_for("upkeep", UpkeepJob.BACKUP))
+        repeated = failed_work.get(activity_for("upkeep", BACKUP.name))
         findings = [(name, finding) for name, finding in findings if finding.mend != repeated]
     return [
         (name, replace(finding, code="work.backups") if finding.mend in messages else finding)

@@ -18,13 +18,15 @@ from node.access.visiting import visits
 from node.alerts import load_alerts
 from node.cli import main
 from node.exits import CheckFailedError
+from node.health.upkeep import HEALTH
+from node.search.upkeep import INDEX
 from node.sessions.records import load
 from node.sharing.connections.guest_rights import Level
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.policies.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.store.reading import read_only
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.schedule import UpkeepHost
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import open_vault, seal_vault
 from node.web.session_pages.descriptions import Descriptions
@@ -53,9 +55,7 @@ async def test_low_space_and_killed_recorder_are_reported_and_upkeep_closes_the_
     assert "the recorder has crashed" in said["DeviceRefused"]
     assert logged(home)[-1]["outcome"] == "failed"
     secrets = machine.listener.keys.secrets
-    await trio.to_thread.run_sync(
-        partial(run_pass, home, secrets, UpkeepHost.ACCESS, skip={UpkeepJob.INDEX, UpkeepJob.HEALTH})
-    )
+    await trio.to_thread.run_sync(partial(run_pass, home, secrets, UpkeepHost.ACCESS, skip={INDEX, HEALTH}))
     with read_only(home.store) as reader:
         assert not load(reader, guest.session).manifest.complete
 

@@ -17,9 +17,11 @@ from consensus.records import pack
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.runs import create
 from node.backup.storage.contents import rows_in
+from node.backup.upkeep import ERASURE
 from node.backup_destinations.registry import load_receipts
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError
+from node.health.upkeep_catalog import UPKEEP
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.deletions.deletion import SessionDeleter, wait_for_deletion
 from node.sessions.index import metadata_archive
@@ -30,7 +32,6 @@ from node.sessions.storage.tiers import chunks_of
 from node.store import Delete, Put
 from node.store.reading import read_only
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import UpkeepJob
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
 from tests.node.alerts.stored_rows import commit
@@ -247,7 +248,7 @@ def test_scheduler_erases_in_a_child_process(machine: Machine, disk: Path) -> No
     session = machine.record()
     machine.backup()
     delete_unplugged(machine, disk, session)
-    outcome = trio.run(run_in_child, machine.home, UpkeepJob.ERASURE, machine.secrets, lambda *_: None)
+    outcome = trio.run(run_in_child, UPKEEP.program, machine.home, ERASURE, machine.secrets, lambda *_: None)
     assert [(row["place"], row["remaining"]) for row in outcome.result] == [(str(disk), [])]
     assert not outcome.obstacle
     assert not [*disk.glob("*/chunks/*/*")]

@@ -8,11 +8,13 @@ import trio
 
 from node.alerts import load_alerts
 from node.alerts.rules import DAY_MS, MINUTE_MS
+from node.backup.upkeep import READ_BACK
 from node.health.status import failed_work
+from node.health.upkeep_catalog import UPKEEP
 from node.jobs.login_upkeep import LoginUpkeep
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.schedule import UpkeepHost
 from node.wallet.child_keys import offer_keys
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command
@@ -51,7 +53,7 @@ def test_failing_backup_is_reported_until_it_succeeds(machine, disk, later):
     later(30 * MINUTE_MS)
     assert "the backup failed" in alerted(machine)["WorkFails"]
     disk.mkdir()
-    assert not later(5 * MINUTE_MS)[UpkeepJob.READ_BACK].obstacle
+    assert not later(5 * MINUTE_MS)[READ_BACK].obstacle
     assert failed_work(machine.home) == {}
     assert machine.restore("restored")[1].plays(session)
     later(MINUTE_MS)
@@ -101,7 +103,7 @@ def test_retention_reaches_the_backup_without_another_recording(machine, disk, l
 def test_login_is_backed_up_at_the_logout(machine, monkeypatch):
     monkeypatch.setattr("node.jobs.login_upkeep.LAST_BACKUP_S", 600)
     machine.record()
-    upkeep = LoginUpkeep(machine.home, None)
+    upkeep = LoginUpkeep(machine.home, UPKEEP, None)
     secrets, request = upkeep.unlock(), RecordRequest(input=str(machine.path.with_name("input")))
     result = trio.run(upkeep.beside, lambda: record(machine.home, secrets, request))
     assert machine.restore("restored")[1].plays(result.session.hex())

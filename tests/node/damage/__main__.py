@@ -18,7 +18,7 @@ from node import cli
 from node.alerts import overflow
 from node.health import check_network, check_system
 from node.health.state_catalog import STATE_FILES
-from node.search import languages as ocr_check
+from node.search import languages
 from node.store import disk_full
 from node.upkeep import scheduler
 from node.wallet import sign_in_factors, vault
@@ -58,12 +58,14 @@ def prepare(root):
     for check in ("packages", "system_packages", "encoder", "screen", "clock", "boot"):
         setattr(check_system, check, lambda *_arguments: ())
     run_in_child = scheduler.run_in_child
-    scheduler.run_in_child = lambda home, job, *rest: (  # `search --index` and `backup check` run the same code
-        trio.sleep_forever() if job in {"index", "read_back"} else run_in_child(home, job, *rest)
+    scheduler.run_in_child = (
+        lambda program, home, job, *rest: (  # `search --index` and `backup check` run the same code
+            trio.sleep_forever() if job.name in {"index", "read_back"} else run_in_child(program, home, job, *rest)
+        )
     )
     check_network._check_tor = lambda home, config: check_network._check_version(home, config, "Tor version 9.9.9.9.")
-    ocr_check.ocr_state = cache(ocr_check.ocr_state)
-    ocr_check.ocr_state("auto")
+    languages.ocr_state = cache(languages.ocr_state)
+    languages.ocr_state("auto")
     parser = cli.parser()
     cli._lazy_parser = lambda: parser
     for name in TEMPLATES.list_templates():

@@ -7,11 +7,13 @@ from itertools import cycle
 from pathlib import Path
 
 from node.alerts import load_alerts
+from node.health.upkeep import HEALTH
 from node.objectstore.backends import DirectoryObjectStore
 from node.objectstore.errors import DestinationFullError
+from node.search.upkeep import INDEX
 from node.sessions.deletions.remains import find_remains
 from node.sessions.local import LocalSessions
-from node.upkeep.schedule import UpkeepHost, UpkeepJob
+from node.upkeep.schedule import UpkeepHost
 from pipeline.clock import wall_ms
 from tests.node.backup.machines import files_in, flip_a_bit
 from tests.node.lifecycle import traces
@@ -96,9 +98,9 @@ class AbsentOwner(Owner):
     def _upkeep(self, *, minutes, with_health=False):
         self.clock.minute += minutes
         # The recordings have no text, and the health check is slow.
-        skip = {UpkeepJob.INDEX} if with_health else {UpkeepJob.INDEX, UpkeepJob.HEALTH}
+        skip = {INDEX} if with_health else {INDEX, HEALTH}
         if self.trial:
-            run_pass(self.trial.home, self.trial.secrets, self.host, skip={UpkeepJob.INDEX, UpkeepJob.HEALTH})
+            run_pass(self.trial.home, self.trial.secrets, self.host, skip={INDEX, HEALTH})
         run_pass(self.machine.home, self.machine.secrets, self.host, skip=skip)
 
     # Actions

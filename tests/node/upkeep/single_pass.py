@@ -4,14 +4,15 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 
 from consensus.ids import Millis
-from node.backup.checks.due import find_destinations
+from node.backup.upkeep import BACKUP_DISKS
 from node.exits import CommandError
-from node.health.upkeep_catalog import JOBS, JobContext
+from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
 from node.runtime import entrypoint
-from node.upkeep.declaration import read_triggers
+from node.sessions.upkeep import SURVEY
+from node.upkeep.declaration import JobContext, TriggerInputs, UpkeepJob, UpkeepOutcome
 from node.upkeep.hosting import HostLock
-from node.upkeep.schedule import RULES, UpkeepHost, UpkeepJob, UpkeepOutcome, due_jobs
+from node.upkeep.schedule import UpkeepHost, due_jobs, read_triggers
 from node.upkeep.state import forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
@@ -25,18 +26,19 @@ def run_pass(
     skip: Collection[UpkeepJob] = (),
 ) -> dict[UpkeepJob, UpkeepOutcome]:
     """Run each due job once in this process, unless another is the host. The store must not be open in it."""
-    context = JobContext(home, lambda: secrets, now)
+    context = JobContext(home, lambda: secrets, UPKEEP.file_checks, now)
     outcomes = dict[UpkeepJob, UpkeepOutcome]()
     with closing(HostLock(home, host)) as lock:
         if not lock.claim():
             return outcomes
         state, config = load_upkeep(home), home.config()
-        for job in RULES:
-            if job is UpkeepJob.SURVEY or job in skip:
+        jobs = [job for job in UPKEEP.jobs if job is not SURVEY]
+        for job in jobs:
+            if job in skip:
                 continue
-            state["sessions"] = _attempt(UpkeepJob.SURVEY, context).result or state["sessions"]
-            triggers = read_triggers(home, config, state["sessions"], find_destinations(home.backups, config, now()))
-            triggers.pop(UpkeepJob.SURVEY, None)
+            state["sessions"] = _attempt(SURVEY, context).result or state["sessions"]
+            probed = {BACKUP_DISKS: BACKUP_DISKS.find(home, config, now())}
+            triggers = read_triggers(jobs, TriggerInputs(home, config, state["sessions"], probed))
             forget_other_jobs(state, triggers)
             if job in due_jobs(state["jobs"], triggers, host, now()):
                 note_start(state, job, now())
@@ -49,6 +51,6 @@ def run_pass(
 
 def _attempt(job: UpkeepJob, context: JobContext) -> UpkeepOutcome:
     try:
-        return JOBS[job](context)
+        return job.run(context)
     except (CommandError, OSError) as error:
         return UpkeepOutcome(entrypoint.explain(error, [context.home.path])[0] or repr(error))
