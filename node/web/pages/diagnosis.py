@@ -14,7 +14,7 @@ from typing import Final
 from node.alerts.findings import Finding
 from node.alerts.rules import RULES
 from node.alerts.state import load_health_state
-from node.backup_destinations.receipts import DIRECTORY as RECEIPTS
+from node.backup_destinations.registry import DIRECTORY as RECEIPTS
 from node.exits import CommandError
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import StoredStatus, stored_status
