@@ -4,6 +4,7 @@ The chunks that have gone unchecked longest are read back. The test deletes noth
 objects, and the next backup checks and uploads them again.
 """
 
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -13,7 +14,6 @@ from typing import Final
 from consensus.ids import Digest, Millis, SessionId
 from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.results import CheckScope
-from node.backup.checks.traffic import MeteredStore
 from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.options import BackupOptions
 from node.backup.restores.restore import (
@@ -53,6 +53,39 @@ from pipeline.stores import NoSpaceError
 
 FIXED: Final = ("sessions", "chunks", "heads", "manifests")
 """Tables whose rows never change."""
+_LISTING_ENTRY: Final = 400
+"""The approximate size in bytes of one object in an S3 listing."""
+
+
+class MeteredStore:
+    """An object store that counts the bytes received from another, to keep a bucket within its budget."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        self._mutex = threading.Lock()
+        self.title = store.title
+        self.received = 0
+
+    def names(self, prefix: str) -> dict[str, int]:
+        names = self._store.names(prefix)
+        with self._mutex:
+            self.received += len(names) * _LISTING_ENTRY
+        return names
+
+    def get(self, name: str) -> bytes:
+        data = self._store.get(name)
+        with self._mutex:
+            self.received += len(data)
+        return data
+
+    def put(self, name: str, data: bytes) -> None:
+        self._store.put(name, data)
+
+    def remove(self, name: str) -> None:
+        self._store.remove(name)
+
+    def close(self) -> None:
+        self._store.close()
 
 
 @dataclass(frozen=True, slots=True)
