@@ -71,6 +71,7 @@ node.backup -> node.backup_destinations: cache destination=marker known=cache kn
     receipts=registry repository series=repository
 node.backup -> node.objectstore: places=backends s3
 node.backup.checks -> node.backup.checks: traffic=restore_test
+node.backup.deletions -> node.backup.deletions: freeing=prune
 node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.runs: rotation
 node.backup.destinations -> node.backup.storage: digests inventory listing locks origin reserve snapshots vaults workers

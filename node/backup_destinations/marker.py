@@ -11,12 +11,7 @@ from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.destination import Destination, is_bucket, new_destination, with_destination
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.presence import has_tag, is_other_volume, replacement_advice, tag_digest
-from node.backup_destinations.registry import (
-    all_destinations,
-    limit_receipt,
-    merge_results,
-    save_destinations,
-)
+from node.backup_destinations.registry import all_destinations, limit_receipt, merge_results, save_destinations
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.exits import UnavailableError
 from node.files.failures import reporting_failure

@@ -7,13 +7,15 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
 from node.backup.runs.recordings import RecordingBackup
+from node.backup.storage.contents import RECORD
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.storage.vaults import vault_names
 from node.backup.storage.workers import as_finished
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
+from node.store.reading import Reader
 from node.text.console import format_count
 from pipeline.proofs.manifest import Chunk
 
@@ -167,3 +169,33 @@ def compare_all(
         elif not result.is_readable:
             warnings.append(f"{snapshot.title} is damaged and was kept: {forget} removes it")
     return covered & catalog.readable.keys(), faults, warnings
+
+
+def prune_without_snapshot(
+    catalog: SnapshotCatalog, locks: DestinationLocks, expired: Collection[str], reader: Reader | None
+) -> None:
+    """Remove the expired snapshots that the newest stored one covers, and the records of runs that did not finish.
+
+    This makes room at a full destination. Nothing is removed unless the newest snapshot is intact.
+    """
+    series, store = catalog.series[0], catalog.store
+    if not (names := catalog.names(series)):
+        return
+    with suppress(ObjectChangedError):
+        newest = series.read(store, names[-1])
+        for piece in newest.pieces:
+            fetch_piece(series, store, series.object_of(piece))
+        coverage = Coverage.load(store, series, newest)
+        pruner = Pruner(catalog, coverage, locks)
+        locks.confirm()
+        pruner.remove_snapshots(
+            name
+            for name in names[:-1]
+            if name in expired
+            and name in catalog.readable
+            and coverage.compare(series, catalog.readable[name].copy).is_covered
+        )
+        # An unfinished run has stored the records of sessions that only this node has.
+        for key, value in () if reader is None else reader.snapshot_rows(["manifests", "sessions"]):
+            coverage.inventory.observe(RECORD + key, value)
+        pruner.sweep(series, series.objects(store, "pieces"))

@@ -32,23 +32,23 @@ def check_may_add(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> N
             raise DeclaredTrialError(store.title)
 
 
-def check_may_back_up(state: Path, eraser: DestinationEraser, known: DestinationCache) -> None:
+def check_may_back_up(eraser: DestinationEraser, known: DestinationCache) -> None:
     """Raise UnavailableError if a snapshot of a trial could be restored in place of one that the original needs.
 
     Otherwise a trial backs up, because it may be a replacement whose owner was never asked.
     """
-    if not is_trial(state):
+    if not is_trial(known.state):
         return
     written = known.written_snapshots()
     originals = [name for name in eraser.catalog.names() if name not in written]
     if not originals:
         return
     deleted = eraser.deleted() - eraser.stored.tombstones.keys()
-    if is_declared_trial(state):
+    if is_declared_trial(known.state):
         raise DeclaredTrialError(eraser.catalog.store.title)
     if snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
         obstacle = "the original has a newer snapshot there, whose sessions `lucid-node backup add-sessions` adds"
-    elif possibly_stored(state, known.key, deleted):
+    elif possibly_stored(known.state, known.key, deleted):
         obstacle = "it has deleted sessions that the backup still holds"
     else:
         return

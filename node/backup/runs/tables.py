@@ -7,12 +7,13 @@ Repairs and damage bypass that log, so the number of rows must match too, and ea
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from blake3 import blake3
 
-from consensus.ids import Digest, Millis
+from consensus.ids import Millis
 from node.backup.last_run import DAY_MS
+from node.backup.runs.pieces import PieceUploader
 from node.backup.runs.surveys import SurveyCache
 from node.backup.storage.contents import PieceWriter
 from node.backup.storage.inventory import INVENTORY_TABLES, SessionInventory
@@ -32,18 +33,6 @@ _TAIL_BYTES: Final = 1 << 16
 _NOTE: Final = "tables"
 
 
-class PieceSink(Protocol):
-    """The receiver of a snapshot's pieces."""
-
-    digests: list[Digest]
-
-    def add(self, piece: bytes) -> None:
-        """Add a piece."""
-
-    def reuse(self, pieces: dict[str, int]) -> bool:
-        """Add pieces by their hexadecimal digests and sizes, and return True, if the destination has them all."""
-
-
 class _SavedTable(NamedTuple):
     rows: int
     read_at: int
@@ -56,29 +45,19 @@ class _LogPart(NamedTuple):
     appended: bytes
 
 
-def listing_writer(sink: PieceSink, listed: dict[str, int]) -> PieceWriter:
-    """Return a writer that also lists its pieces for `PieceSink.reuse`."""
-
-    def add(piece: bytes) -> None:
-        sink.add(piece)
-        listed[sink.digests[-1].hex()] = len(piece)
-
-    return PieceWriter(add)
-
-
 class TableWriter:
     """The writer of the store's tables for one destination."""
 
-    def __init__(self, known: DestinationCache, redo: Path, sink: PieceSink, now: Millis) -> None:
+    def __init__(self, known: DestinationCache, redo: Path, uploader: PieceUploader, now: Millis) -> None:
         self._known = known
         self._redo = redo
-        self._sink = sink
+        self._uploader = uploader
         self._now = now
 
     def write(self, reader: Reader, tables: list[str], inventory: SessionInventory, surveys: SurveyCache) -> None:
         """Write tables from one consistent view, and pass their contents on to `inventory` and `surveys`."""
         counts = {table: reader.count(table) for table in LOGGED.intersection(tables) - INVENTORY_TABLES}
-        shared = PieceWriter(self._sink.add)
+        shared = PieceWriter(self._uploader.add)
         large = dict[str, _SavedTable]()
         with reader.snapshot() as batches:
             position = dict(next(batches(REDO), [])).get(row_key(REDO, ()), b"")
@@ -102,11 +81,11 @@ class TableWriter:
             saved
             and saved.rows == count
             and 0 <= self._now - saved.read_at < REUSED_MS
-            and self._sink.reuse(saved.pieces)
+            and self._uploader.reuse(saved.pieces)
         ):
             return saved
         written = _SavedTable(count, self._now, {})
-        pieces = listing_writer(self._sink, written.pieces)
+        pieces = self._uploader.listing_writer(written.pieces)
         for rows in batches:
             pieces.add_records(rows)
         pieces.end()

@@ -27,11 +27,7 @@ from node.backup_destinations.registry import all_destinations, key_at, remember
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
 from node.commands.backups.output import progress_reporter, report_same_disk
 from node.commands.backups.reminders import offer_login_start
-from node.commands.backups.restore import (
-    define_add_sessions,
-    define_replace_original,
-    define_restore,
-)
+from node.commands.backups.restore import define_add_sessions, define_replace_original, define_restore
 from node.commands.backups.selection import (
     add_access_options,
     add_destination_options,
@@ -42,12 +38,7 @@ from node.commands.backups.selection import (
     selected_settings,
     with_destination,
 )
-from node.commands.backups.snapshots import (
-    define_check,
-    define_forget,
-    define_list,
-    define_unlock,
-)
+from node.commands.backups.snapshots import define_check, define_forget, define_list, define_unlock
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home

@@ -10,9 +10,7 @@ from functools import cache, partial, wraps
 
 from node.backup.restores.overview import check_readable
 from node.backup.storage.vaults import OpenedSeries, open_series, vault_names
-from node.backup_destinations.connection import (
-    open_destination,
-)
+from node.backup_destinations.connection import open_destination
 from node.backup_destinations.destination import location_of
 from node.backup_destinations.manage import withdraw_wiped
 from node.backup_destinations.outcomes import load_backup_status
@@ -20,11 +18,7 @@ from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.presence import AbsentDisk
 from node.backup_destinations.registry import all_destinations, key_at
 from node.backup_destinations.repository import SnapshotSeries
-from node.backup_destinations.settings import (
-    connected_destinations,
-    select_destination,
-    suggest_name,
-)
+from node.backup_destinations.settings import connected_destinations, select_destination, suggest_name
 from node.commands.options import CommandHandler, CommandParser
 from node.exits import UNAVAILABLE, CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.runs import create, recordings
+from node.backup.runs import pieces, recordings
 from node.backup.storage import listing
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.paths import BackupPaths
@@ -202,7 +202,7 @@ def test_records_are_uploaded_directly_without_space_to_spool(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = machine.record()
-    monkeypatch.setattr(create, "SPOOL_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr(pieces, "SPOOL_FREE_BYTES", 1 << 62)
     assert machine.backup("--chunks").code == 0
     assert machine.restore("new")[1].plays(session)
 
