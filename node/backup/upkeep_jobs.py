@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from node.backup.checks.due import find_destinations
-from node.backup.checks.repair import check_and_repair
+from node.backup.checks.restore_test import check_and_repair
 from node.backup.checks.results import CheckScope
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.options import options_from_config

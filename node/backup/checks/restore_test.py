@@ -23,6 +23,7 @@ from node.backup.restores.restore import (
     report_missing_chunks,
     restore_records,
 )
+from node.backup.runs.create import back_up_and_record
 from node.backup.runs.recordings import FaultReport
 from node.backup.source import BackupSource
 from node.backup.storage.locks import DestinationLocks
@@ -46,13 +47,15 @@ from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions, sessions_in
 from node.store.reading import Reader, has_store, read_only
 from node.text.console import format_count, format_time
-from node.wallet.vault import Secrets, needs_passphrase
+from node.wallet.vault import Secrets, needs_passphrase, seal_vault
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Chunk
 from pipeline.stores import NoSpaceError
 
 FIXED: Final = ("sessions", "chunks", "heads", "manifests")
 """Tables whose rows never change."""
+_REPAIRS: Final = 2
+"""Damaged records hide damaged chunks, so those may need a repair of their own."""
 _LISTING_ENTRY: Final = 400
 """The approximate size in bytes of one object in an S3 listing."""
 
@@ -366,3 +369,27 @@ class RestoreTest:
         self._damaged.add(error.name)
         if error.name not in self._noted:
             self._read_back.widen()
+
+
+def check_and_repair(
+    source: BackupSource,
+    secrets: Secrets,
+    store: ObjectStore,
+    options: BackupOptions,
+    scope: CheckScope,
+    progress: ProgressCallback,
+) -> RestoreTestResult:
+    """Check a destination with the keys in use, and store the result. Its faults are those that remain.
+
+    Raises CommandError or OSError if the check or the repair cannot run. Damage that was found stays reported.
+    """
+    opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
+    test = RestoreTest(source, secrets, opened, store, options, scope)
+    result = test.run(progress)
+    for _ in range(_REPAIRS if result.faults else 0):
+        before = result.faults
+        back_up_and_record(source, secrets, store, options, progress)
+        result = test.run(progress)
+        if set(result.faults) <= set(before):
+            break
+    return result

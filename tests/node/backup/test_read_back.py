@@ -10,7 +10,7 @@ import pytest
 from node.alerts.rules import RULES
 from node.backup.checks import read_back
 from node.backup.checks.read_back import BackedUpChunk, ReadBack
-from node.backup.checks.repair import check_and_repair
+from node.backup.checks.restore_test import check_and_repair
 from node.backup.checks.results import CheckScope, check_summary, is_check_due, load_check
 from node.backup.last_run import DAY_MS
 from node.backup.options import BackupOptions
