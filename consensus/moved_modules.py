@@ -70,7 +70,7 @@ node.backup -> node.backup.storage: contents digests inventory listing locks row
 node.backup -> node.backup_destinations: cache destination=marker known=cache known_destinations=settings local_lock
     receipts=registry repository series=repository
 node.backup -> node.objectstore: places=backends s3
-node.backup.checks -> node.backup.checks: repair=restore_test traffic=restore_test
+node.backup.checks -> node.backup.checks: due=results repair=restore_test traffic=restore_test
 node.backup.deletions -> node.backup.deletions: freeing=prune
 node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.runs: rotation

@@ -5,8 +5,7 @@ from functools import partial
 from typing import Final
 
 from node.alerts.rules import DAY_MS, MINUTE_MS
-from node.backup.checks.due import Destinations, find_destinations
-from node.backup.checks.results import CheckScope
+from node.backup.checks.results import CheckScope, Destinations, find_destinations
 from node.backup_destinations.outcomes import load_backup_status
 from node.home.data_directory import Home
 from node.home.trial_restore import is_trial

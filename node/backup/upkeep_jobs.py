@@ -5,9 +5,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node.backup.checks.due import find_destinations
 from node.backup.checks.restore_test import check_and_repair
-from node.backup.checks.results import CheckScope
+from node.backup.checks.results import CheckScope, find_destinations
 from node.backup.deletions.erasure import erase_from_backups
 from node.backup.options import options_from_config
 from node.backup.runs.rotation import back_up_connected

@@ -1,15 +1,17 @@
-"""The result of each destination's last check, and its coverage. Reading them needs no keys."""
+"""The result of each destination's last check, its coverage, and whether the next is due. This needs no keys."""
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS
 from node.backup_destinations.destination import cache_folder
 from node.backup_destinations.outcomes import load_backup_status, load_failed_checks
+from node.backup_destinations.registry import backup_targets, connected_disks
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
+from node.home.settings import Config
 from node.text.console import format_count, format_time
 
 COVERAGE_DAYS: Final = 30
@@ -57,6 +59,14 @@ class CheckSummary(_Result):
     is_unfinished: bool
 
 
+class Destinations(NamedTuple):
+    """The keys of the backup destinations that are within reach."""
+
+    connected: tuple[str, ...] = ()
+    targets: tuple[str, ...] = ()
+    unchecked: tuple[str, ...] = ()
+
+
 def _parse(data: bytes) -> CheckRecord:
     record = json_as(CheckRecord)(data)
     if record["outcome"] not in _OUTCOMES or not all(map(str.isdecimal, record["read_on"])):
@@ -80,6 +90,15 @@ def is_check_due(state: Path, key: str, now: int) -> bool:
     """Return whether the daily check of a destination should start or continue."""
     record = load_check(cache_folder(state, key))
     return record["owed"] > 0 or not record["at"] - DAY_MS < now < record["next_at"]
+
+
+def find_destinations(state: Path, config: Config, now: int) -> Destinations:
+    """Look for the known destinations. It blocks for as long as one of their file systems does."""
+    connected = connected_disks(state)
+    targets = backup_targets(state, config.backup_to)
+    readable = [key for key in targets if key in connected or config.backup_check_mb_per_day]
+    unchecked = [key for key in readable if is_check_due(state, key, now) and load_backup_status(state, key).made]
+    return Destinations(tuple(sorted(connected)), tuple(sorted(targets)), tuple(sorted(unchecked)))
 
 
 def check_summary(state: Path, key: str, now: int) -> CheckSummary:

@@ -11,7 +11,7 @@ import trio
 from node.alerts import Alert, overflow, queue_alert
 from node.alerts.rules import DAY_MS
 from node.backup.api import BackupApi
-from node.backup.checks.due import Destinations
+from node.backup.checks.results import Destinations
 from node.backup.upkeep import BACKUP, ERASURE, FULL_DRILL
 from node.control.server import ControlServer
 from node.health.upkeep import HEALTH
