@@ -74,7 +74,8 @@ node.backup.checks -> node.backup.checks: due=results repair=restore_test traffi
 node.backup.deletions -> node.backup.deletions: freeing=prune
 node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.runs: rotation
-node.backup.destinations -> node.backup.storage: digests inventory listing locks origin reserve snapshots vaults workers
+node.backup.destinations -> node.backup.storage: digests inventory listing locks origin=inventory reserve snapshots
+    vaults workers
 node.backup.destinations -> node.backup_destinations: absence=presence cache connection destination=marker manage
     presence repository
 node.backup.reuse -> node.backup.runs: surveys tables

@@ -18,9 +18,8 @@ from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator, create_parents
 from node.backup.restores.session_rows import MissingRows
 from node.backup.storage.contents import pack_rows, path_from_key
-from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest
+from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest, read_origin
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.origin import read_origin
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.cache import DestinationCache

@@ -6,8 +6,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from node.backup.deletions.tombstones import StoredTombstones
-from node.backup.storage.inventory import Coverage
-from node.backup.storage.origin import read_origin
+from node.backup.storage.inventory import Coverage, read_origin
 from node.backup.storage.snapshots import SnapshotCatalog, choose
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import CommandError, ErrorId, UnavailableError

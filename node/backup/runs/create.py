@@ -27,10 +27,9 @@ from node.backup.runs.tables import TableWriter
 from node.backup.source import BackupSource
 from node.backup.storage.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.inventory import Coverage, SessionInventory
+from node.backup.storage.inventory import Coverage, SessionInventory, write_origin
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
-from node.backup.storage.origin import write_origin
 from node.backup.storage.reserve import keep_reserve
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot
 from node.backup.storage.vaults import store_vault

@@ -1,15 +1,19 @@
-"""Which sessions a snapshot holds, and the proof that one snapshot holds every session of another.
+"""Who wrote a snapshot, which sessions it holds, and the proof that one snapshot holds every session of another.
 
 A snapshot starts with its inventory, in pieces of its own:
 
+    "H"                the first row: 01 if the data directory was a trial restore, else 00 ‖ the host name
     "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing if the session is open or has lost records
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
-Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not
-counted: a data directory that lost ten sessions and recorded ten more has as many as before.
+Snapshots of releases up to 0.4.0 have no "H". Some earlier ones have no inventory, so their records are read instead.
+Sessions are compared and not counted: a data directory that lost ten sessions and recorded ten more has as many as
+before.
 """
 
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -22,6 +26,7 @@ from node.backup_destinations.repository import HomeCopy, ObjectChangedError, Sn
 from node.objectstore.backends import ObjectStore
 from node.store.rows import decode, encode
 
+_ORIGIN: Final = b"H"
 ENTRY = b"I"
 END = b"J"
 WITH_RECORDINGS: Final = b"\x01"
@@ -169,3 +174,25 @@ class Coverage:
             self._lacking |= lacking
             self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
         return self._results[name]
+
+
+class Origin(NamedTuple):
+    """The writer of a snapshot."""
+
+    computer: str = ""
+    is_trial: bool = False
+
+
+def write_origin(pieces: PieceWriter, *, is_trial: bool) -> None:
+    """Write this computer's row, directly before the inventory."""
+    pieces.add(_ORIGIN, bytes([is_trial]) + os.fsencode(os.uname().nodename))
+
+
+def read_origin(store: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> Origin:
+    """Return the writer of a snapshot, as far as it can be read. Raises UnavailableError."""
+    with suppress(ObjectChangedError):  # whoever reads the snapshot's sessions reports that
+        for piece in copy.pieces[:1]:
+            key, value = next(rows_in(fetch_piece(series, store, series.object_of(piece))))
+            if key == _ORIGIN:
+                return Origin(value[1:].decode(errors="replace"), is_trial=value[0] != 0)
+    return Origin()

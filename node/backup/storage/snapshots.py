@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from node.backup.storage.inventory import Coverage
-from node.backup.storage.origin import read_origin
+from node.backup.storage.inventory import Coverage, read_origin
 from node.backup.storage.workers import in_order
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries

@@ -9,7 +9,7 @@ from node.backup.deletions.erasure import erasing_afterwards
 from node.backup.deletions.forget import forget, unlock_destination
 from node.backup.options import options_from_config
 from node.backup.source import BackupSource
-from node.backup.storage.origin import read_origin
+from node.backup.storage.inventory import read_origin
 from node.backup.storage.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError
 from node.backup_destinations.paths import BackupPaths
