@@ -73,9 +73,10 @@ node.backup -> node.objectstore: places=backends s3
 node.backup.checks -> node.backup.checks: due=results repair=restore_test traffic=restore_test
 node.backup.deletions -> node.backup.deletions: freeing=prune
 node.backup.destinations -> node.backup: passphrase
+node.backup.destinations -> node.backup.deletions: reserve=eraser
 node.backup.destinations -> node.backup.runs: rotation
-node.backup.destinations -> node.backup.storage: digests inventory listing locks origin=inventory reserve snapshots
-    vaults workers
+node.backup.destinations -> node.backup.storage: digests inventory listing locks origin=inventory snapshots vaults
+    workers
 node.backup.destinations -> node.backup_destinations: absence=presence cache connection destination=marker manage
     presence repository
 node.backup.reuse -> node.backup.runs: surveys tables

@@ -7,9 +7,11 @@ and the next run finishes an interrupted one. A full disk first gives up its res
 go before the tombstones are stored, and the old pieces after each snapshot.
 """
 
+import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from blake3 import blake3
 
@@ -23,7 +25,6 @@ from node.backup.storage.digests import DigestTable
 from node.backup.storage.inventory import manifest_digest
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.reserve import release_reserve
 from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.workers import as_finished
 from node.backup_destinations.cache import DestinationCache
@@ -36,6 +37,11 @@ from node.sessions.records import HOLDS, Row, sessions_in
 from node.store.reading import Reader
 from node.wallet.vault import Secrets
 from pipeline.proofs.deletion import read_deletion
+
+RESERVE: Final = ".lucid-reserve"
+"""Space that is set aside on a backup disk, because an erasure writes new records before it removes the old."""
+_RESERVE_MIN: Final = 128 << 10
+_RESERVE_MAX: Final = 32 << 20
 
 
 class DestinationEraser:
@@ -118,7 +124,7 @@ class DestinationEraser:
 
     def _write(self, write: Callable[[], object], make_room: Callable[[], None]) -> None:
         """Call `write`, and again after each way of freeing a full disk."""
-        for free in (partial(release_reserve, self._store), make_room):
+        for free in (partial(self._store.remove, RESERVE), make_room):
             try:
                 write()
             except DestinationFullError:
@@ -264,3 +270,11 @@ class DestinationEraser:
 def is_after_deletion(snapshot: StoredSnapshot, tombstone: Tombstone) -> bool:
     """Return whether a snapshot is newer than a deletion, so that a legal hold in it takes precedence."""
     return snapshot.copy.at > read_deletion(tombstone.deletion).at
+
+
+def keep_reserve(store: ObjectStore, record_bytes: int) -> None:
+    """Set aside enough space to rewrite a snapshot's records, if the disk has it."""
+    size = min(_RESERVE_MAX, max(_RESERVE_MIN, 1 << record_bytes.bit_length()))
+    if isinstance(store, DirectoryObjectStore) and store.names(RESERVE).get(RESERVE, 0) < size:
+        with suppress(DestinationFullError):  # an erasure then starts with the session's chunks
+            store.put(RESERVE, os.urandom(size))  # zeros take no space on a file system that compresses

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from consensus.ids import Millis, SessionId
 from consensus.records import pack
-from node.backup.deletions.eraser import DestinationEraser
+from node.backup.deletions.eraser import DestinationEraser, keep_reserve
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot
 from node.backup.last_run import describe_deleted_elsewhere
@@ -30,7 +30,6 @@ from node.backup.storage.digests import DigestTable
 from node.backup.storage.inventory import Coverage, SessionInventory, write_origin
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
-from node.backup.storage.reserve import keep_reserve
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot
 from node.backup.storage.vaults import store_vault
 from node.backup.storage.workers import ProgressCallback

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from node.backup.storage.reserve import RESERVE
+from node.backup.deletions.eraser import RESERVE
 from node.objectstore.backends import DirectoryObjectStore
 from node.objectstore.errors import DestinationFullError
 from tests.node.backup.machines import files_in, flip_a_bit
