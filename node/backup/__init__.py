@@ -8,6 +8,9 @@
     DEST/‹series›/chunks/ab/‹name›    a sealed chunk, retained until its session is deleted
     DEST/‹series›/deletions/ab/‹name› a list of deleted sessions (node/backup/deletions/tombstones)
 
+node/backup_destinations knows the destinations, and this package does the work there: `runs` makes snapshots,
+`restores` and `checks` read them back, `deletions` removes data, and `storage` has their formats and locks.
+
 A snapshot is written after everything that it refers to. Only node/backup/deletions/prune and
 node/backup/deletions/eraser delete backed-up data.
 """

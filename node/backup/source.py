@@ -1,4 +1,4 @@
-"""The parts of a data directory that a backup uses."""
+"""The parts of a data directory that a backup copies."""
 
 from dataclasses import dataclass, field
 from pathlib import Path

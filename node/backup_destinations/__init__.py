@@ -10,6 +10,7 @@ owes. It alone reads and writes those records, and it needs no keys.
     repository, cache       the names and encryption of its objects, and the local cache of them
     settings, connection    the settings that reach a destination, and opening it
     manage                  listing, adding, renaming and retiring
+    paths, local_lock       the local paths and the lock of every backup operation
 
 Nothing here reads the store of sessions: callers pass session IDs.
 """

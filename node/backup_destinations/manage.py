@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from consensus.ids import SessionId
+from node.backup_destinations import registry
 from node.backup_destinations.cache import has_old_passphrase
 from node.backup_destinations.connection import refuse_empty_mount_point
 from node.backup_destinations.destination import Destination, new_destination, with_destination
@@ -19,19 +20,6 @@ from node.backup_destinations.outcomes import (
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.presence import AbsentDisk, replacement_advice, tag_digest
 from node.backup_destinations.receipts import BackupReceipt
-from node.backup_destinations.registry import (
-    absent_disks,
-    all_destinations,
-    connected_disks,
-    drop_results,
-    key_at,
-    limit_receipt,
-    load_receipts,
-    possible_copies,
-    read_access,
-    remember_destination,
-    save_destinations,
-)
 from node.backup_destinations.settings import known_destinations, settings_for, suggest_name
 from node.exits import ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
@@ -67,9 +55,11 @@ class DestinationStatus:
 def list_destinations(home: Home, deleted: set[SessionId]) -> list[DestinationStatus]:
     """Return all destinations by name, the retired ones last. Raises CommandError."""
     configured = home.config().backup_to
-    receipts = {receipt.key: receipt for receipt in load_receipts(home.backups)}
+    receipts = {receipt.key: receipt for receipt in registry.load_receipts(home.backups)}
     checks = load_failed_checks(home.backups)
-    pending = {copy.key: len(copy.present) for copy in possible_copies(home.backups, receipts.values(), deleted)}
+    pending = {
+        copy.key: len(copy.present) for copy in registry.possible_copies(home.backups, receipts.values(), deleted)
+    }
     rows = []
     for known in known_destinations(home):
         each = known.destination.seen_at(known.config.backup_to)
@@ -98,8 +88,8 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
     The first one becomes backup.to. Raises UsageError, UnavailableError.
     """
     with backup_lock(BackupPaths.of(home)):
-        listed = all_destinations(home.backups)
-        key = key_at(home.backups, store.title)
+        listed = registry.all_destinations(home.backups)
+        key = registry.key_at(home.backups, store.title)
         _refuse_name_of_absent(home, name, store.title)
         marker = os.urandom(16)
         added = next((each for each in listed if each.key == key), new_destination(listed, store.title, marker.hex()))
@@ -112,12 +102,12 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
             is_retired=False,
             append_only=config.backup_append_only,
         )
-        remember_destination(home.backups, store.title, config)
+        registry.remember_destination(home.backups, store.title, config)
         configured = home.config().backup_to
         edit = None
         if not configured or (added.is_bucket and added.is_at(configured)):
             edit = _prepare_settings(
-                home, replace(config, backup_to=store.title, **read_access(home.backups, store.title))
+                home, replace(config, backup_to=store.title, **registry.read_access(home.backups, store.title))
             )
         if not key and not added.is_bucket:
             refuse_empty_mount_point(BackupPaths.of(home), store)
@@ -133,7 +123,7 @@ def add_destination(home: Home, config: Config, store: ObjectStore, name: str = 
 def rename_destination(home: Home, wanted: str, name: str) -> Destination:
     """Rename the destination with a name or key. Raises UsageError, UnavailableError."""
     with backup_lock(BackupPaths.of(home)):
-        listed = all_destinations(home.backups)
+        listed = registry.all_destinations(home.backups)
         destination = find_destination(home, wanted)
         if destination not in listed:
             raise UsageError(f"{destination.location} has not been used yet: back up there first")
@@ -149,9 +139,9 @@ def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> D
     destination takes its place, or automatic backups end. Raises UsageError, UnavailableError.
     """
     with backup_lock(BackupPaths.of(home)):
-        listed = all_destinations(home.backups)
+        listed = registry.all_destinations(home.backups)
         destination = find_destination(home, wanted)
-        if destroyed and not destination.is_new and destination.key in connected_disks(home.backups):
+        if destroyed and not destination.is_new and destination.key in registry.connected_disks(home.backups):
             raise UsageError(f"{destination.label} is connected and still has its backup: remove those files first")
         others = [each for each in listed if each.key != destination.key]
         _replace_in_settings(home, destination, others)
@@ -160,18 +150,18 @@ def retire_destination(home: Home, wanted: str, *, destroyed: bool = False) -> D
             _save(home, with_destination(listed, retired))
         else:
             _save(home, others)
-            drop_results(home.backups, destination.key)
+            registry.drop_results(home.backups, destination.key)
         _show_newest_status(home, [each for each in others if not each.is_retired])
     return retired
 
 
 def withdraw_wiped(paths: BackupPaths) -> list[AbsentDisk]:
     """Record a failed check and no sessions for each wiped disk. Return all absent ones; raises BackupRunningError."""
-    absent = [disk for disk in absent_disks(paths.state) if not disk.destination.is_retired]
+    absent = [disk for disk in registry.absent_disks(paths.state) if not disk.destination.is_retired]
     for disk in absent:
         if disk.is_wiped and load_failed_checks(paths.state).get(disk.destination.key) != disk.message:
             with backup_lock(paths):
-                limit_receipt(paths.state, disk.destination.key, ())
+                registry.limit_receipt(paths.state, disk.destination.key, ())
                 save_check(paths.state, disk.destination.key, disk.message)
     return absent
 
@@ -199,7 +189,7 @@ def _valid_name(listed: list[Destination], destination: Destination, name: str) 
 
 
 def _refuse_name_of_absent(home: Home, name: str, location: str) -> None:
-    for other, _ in absent_disks(home.backups):
+    for other, _ in registry.absent_disks(home.backups):
         if other.name.casefold() == name.casefold():
             raise UsageError(
                 f"another destination is named {other.name}: choose a different name. If that disk was wiped or this "
@@ -234,4 +224,4 @@ def _show_newest_status(home: Home, in_use: list[Destination]) -> None:
 
 def _save(home: Home, destinations: list[Destination]) -> None:
     with explain_os_errors(f"the list of destinations in {home.backups} cannot be written"):
-        save_destinations(home.backups, destinations)
+        registry.save_destinations(home.backups, destinations)

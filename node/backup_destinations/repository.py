@@ -1,4 +1,4 @@
-"""The snapshots of one node at one destination: object names, encryption and retention.
+"""The snapshots of one node at one destination: object names and encryption.
 
     series key    RecordKey(identity seed ‖ newest master key)
     piece name    BLAKE3 of the content, keyed with the name key
@@ -8,10 +8,9 @@ so the former keys cannot read later backups.
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from typing import Annotated, ClassVar, Final, TypeVar
 
 from blake3 import blake3
@@ -177,18 +176,3 @@ def fetch_piece(series: SnapshotSeries, store: ObjectStore, name: str) -> bytes:
         return series.get(store, name)
     except ObjectNotFoundError:
         raise ObjectChangedError(name, store.title, "is missing") from None
-
-
-def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
-    """Return the snapshots to keep: the newest, and the newest of each of the last `days`, `weeks` and `months`.
-
-    Only periods that have a snapshot are counted.
-    """
-    newest = sorted(copies, reverse=True)
-    kept = set(newest[:1])
-    for count, form in ((days, "%Y-%j"), (weeks, "%G-%V"), (months, "%Y-%m")):
-        first = dict[str, str]()
-        for name in newest:
-            first.setdefault(datetime.fromtimestamp(copies[name].at / 1000, UTC).strftime(form), name)
-        kept.update(list(first.values())[:count])
-    return kept

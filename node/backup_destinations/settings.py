@@ -1,21 +1,14 @@
-"""The destinations that this node has used or is set to use, and how to reach them again."""
+"""The destinations that this node has used or is set to use, and the settings that reach each of them."""
 
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 
+from node.backup_destinations import registry
 from node.backup_destinations.connection import open_destination
 from node.backup_destinations.destination import Destination, location_of, new_destination
 from node.backup_destinations.presence import AbsentDisk, find_disks, is_unused
-from node.backup_destinations.registry import (
-    absent_disks,
-    all_destinations,
-    backup_targets,
-    key_at,
-    load_receipt,
-    read_access,
-)
 from node.exits import CommandError, ErrorId, UnavailableError
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -35,7 +28,7 @@ class KnownDestination:
 def known_destinations(home: Home) -> list[KnownDestination]:
     """Return all destinations, directories first, as append-only if in doubt. Raises the errors of `Home.config`."""
     config = home.config()
-    listed = all_destinations(home.backups)
+    listed = registry.all_destinations(home.backups)
     connected = find_disks(listed)
     keys = {each.key for each in listed}
     unlisted = [location for key, location in connected.items() if key not in keys]
@@ -46,10 +39,12 @@ def known_destinations(home: Home) -> list[KnownDestination]:
     known = []
     for each in listed:
         used = settings_for(home, config, each, connected.get(each.key, each.location))
-        receipt = load_receipt(home.backups, each.key)
+        receipt = registry.load_receipt(home.backups, each.key)
         append_only = receipt is not None and receipt.append_only
         if receipt is None or not each.shares_location:  # else these options may have been those of the other disk
-            append_only |= read_access(home.backups, each.location).get("backup_append_only", config.backup_append_only)
+            append_only |= registry.read_access(home.backups, each.location).get(
+                "backup_append_only", config.backup_append_only
+            )
         is_away = each.key in keys and not each.is_bucket and each.key not in connected
         used = replace(used, backup_append_only=used.backup_append_only or append_only)
         known.append(KnownDestination(each, used, is_away))
@@ -59,9 +54,9 @@ def known_destinations(home: Home) -> list[KnownDestination]:
 def connected_destinations(home: Home) -> list[Config]:
     """Return the settings for each destination of an automatic backup now. Raises the errors of `Home.config`."""
     config = home.config()
-    listed = all_destinations(home.backups)
+    listed = registry.all_destinations(home.backups)
     settings = []
-    for key, location in backup_targets(home.backups, config.backup_to).items():
+    for key, location in registry.backup_targets(home.backups, config.backup_to).items():
         candidates = [each for each in listed if each.key == key] or [each for each in listed if each.was_at(location)]
         strictest = max(candidates, key=lambda each: each.append_only, default=new_destination(listed, location))
         settings.append(settings_for(home, config, strictest, location))
@@ -73,20 +68,20 @@ def select_destination(home: Home, config: Config, wanted: str) -> Config:
 
     Raises UnavailableError for the name of a disk that is away.
     """
-    if not (listed := all_destinations(home.backups)):
+    if not (listed := registry.all_destinations(home.backups)):
         return replace(config, backup_to=wanted or config.backup_to)
     if not wanted:
         connected = connected_destinations(home)
         configured = [each for each in connected if location_of(each.backup_to) == location_of(config.backup_to)]
         return [*configured, *connected, config][0]
-    here = key_at(home.backups, wanted)
+    here = registry.key_at(home.backups, wanted)
     for each in listed:
         if each.key == here and each.is_added:
             return settings_for(home, config, each, wanted)
         if each.name.casefold() == wanted.casefold() and not os.path.lexists(wanted):
             location = each.location if each.is_bucket else find_disks(listed).get(each.key)
             if location is None:
-                is_wiped = AbsentDisk(each, is_wiped=True) in absent_disks(home.backups)
+                is_wiped = AbsentDisk(each, is_wiped=True) in registry.absent_disks(home.backups)
                 raise UnavailableError(AbsentDisk(each, is_wiped).message, ErrorId.DIRECTORY_MISSING)
             return settings_for(home, config, each, location)
     return replace(config, backup_to=wanted)
@@ -103,7 +98,7 @@ def suggest_name(wanted: str, destinations: list[Destination]) -> str:
 
 def settings_for(home: Home, config: Config, destination: Destination, location: str) -> Config:
     """Return the settings for a backup to a destination at its current location."""
-    used = replace(config, **read_access(home.backups, destination.location))
+    used = replace(config, **registry.read_access(home.backups, destination.location))
     append_only = destination.append_only if destination.is_added else used.backup_append_only
     if destination.seen_at(location).was_at(config.backup_to):
         used = config if config.backup_keys_file else used

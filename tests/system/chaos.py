@@ -37,7 +37,8 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
-from node.backup.restores.restore import OpenedSeries, restore
+from node.backup.restores.restore import restore
+from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home

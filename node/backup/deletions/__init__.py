@@ -1,1 +1,1 @@
-"""Deleted sessions at a destination: the list of them, and their removal from snapshots."""
+"""Removing data from a destination: expired snapshots, and deleted sessions with the list of them."""

@@ -11,21 +11,13 @@ from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
+from node.backup_destinations import registry
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.destination import Destination
 from node.backup_destinations.local_lock import BackupRunningError, erasure_lock
 from node.backup_destinations.marker import DestinationKey, identify
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.receipts import BackupReceipt
-from node.backup_destinations.registry import (
-    all_destinations,
-    check_access,
-    load_receipt,
-    pending_deletions,
-    unrecorded_backup_time,
-    withdraw_sessions,
-    write_receipt,
-)
 from node.backup_destinations.repository import SnapshotSeries
 from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
@@ -111,14 +103,14 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
         if not reader.count(DELETIONS):
             return []
         if is_trial(home.backups):
-            kept = ((each, _owed(home.backups, each, reader)) for each in all_destinations(home.backups))
+            kept = ((each, _owed(home.backups, each, reader)) for each in registry.all_destinations(home.backups))
             return [
                 DestinationErasure(each, left, "this is a trial restore", UNTIL_REPLACED) for each, left in kept if left
             ]
         reached = [_attempt(home, secrets, reader, known) for known in destinations if not known.is_away]
         results = {result.destination.key: result for result in reached}
         # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
-        for each in all_destinations(home.backups):
+        for each in registry.all_destinations(home.backups):
             if each.key not in results:
                 remaining = _owed(home.backups, each, reader)
                 reason = "another backup is in its place" if each.is_bucket else "its disk is not connected"
@@ -132,7 +124,7 @@ def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestinati
     if known.destination.is_retired and not result.remaining:
         return result
     try:
-        check_access(paths.state)
+        registry.check_access(paths.state)
         refuse_in_trial(paths.state)
         with open_known(home, known.config) as store, erasure_lock(paths):
             return _erase(paths, secrets, reader, store, append_only=known.config.backup_append_only)
@@ -145,7 +137,7 @@ def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestinati
 
 
 def _owed(state: Path, destination: Destination, reader: Reader) -> frozenset[SessionId]:
-    return pending_deletions(state, destination.key, sessions_in(reader, DELETIONS))
+    return registry.pending_deletions(state, destination.key, sessions_in(reader, DELETIONS))
 
 
 def _erase(
@@ -164,7 +156,7 @@ def _erase(
     known = DestinationCache(paths, store)
     identify(known, secrets)
     before = DestinationErasure(known.destination, _owed(paths.state, known.destination, reader))
-    receipt = load_receipt(paths.state, known.key)
+    receipt = registry.load_receipt(paths.state, known.key)
     append_only |= known.destination.append_only or (receipt is not None and receipt.append_only)
     locks = DestinationLocks(store, key, known, append_only=append_only)
     with locks.writing():
@@ -174,12 +166,14 @@ def _erase(
             if eraser.is_pending:
                 known.take_listing()
             eraser.erase({series: list_chunks(series, store) for series in all_series if eraser.is_pending})
-    if receipt is None and not unrecorded_backup_time(paths.state):  # it may hold any session, except the erased ones
+    if receipt is None and not registry.unrecorded_backup_time(
+        paths.state
+    ):  # it may hold any session, except the erased ones
         made = max((snapshot.copy.at for snapshot in eraser.catalog.readable.values()), default=Millis(0))
         present = frozenset(sessions_in(reader, "sessions"))
-        write_receipt(paths, store, BackupReceipt(known.key, made, append_only=append_only, present=present))
-    withdraw_sessions(paths.state, known.key, eraser.deleted())
-    withdraw_sessions(paths.state, known.key, eraser.erased, erased=True)
+        registry.write_receipt(paths, store, BackupReceipt(known.key, made, append_only=append_only, present=present))
+    registry.withdraw_sessions(paths.state, known.key, eraser.deleted())
+    registry.withdraw_sessions(paths.state, known.key, eraser.erased, erased=True)
     if eraser.held:
         remaining = (before.remaining - eraser.erased) | eraser.held
         until = "that machine backs up without the hold, or you remove its snapshots"

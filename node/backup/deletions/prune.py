@@ -5,6 +5,7 @@ Snapshots are deleted before their pieces, so an interrupted run leaves no snaps
 
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
+from datetime import UTC, datetime
 
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.storage.contents import RECORD
@@ -13,7 +14,7 @@ from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.storage.vaults import vault_names
 from node.backup.storage.workers import as_finished
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.store.reading import Reader
 from node.text.console import format_count
@@ -138,6 +139,21 @@ class Pruner:
         except (ObjectNotFoundError, ObjectChangedError):
             return series.chunk(chunk.file)
         return None
+
+
+def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
+    """Return the snapshots to keep: the newest, and the newest of each of the last `days`, `weeks` and `months`.
+
+    Only periods that have a snapshot are counted.
+    """
+    newest = sorted(copies, reverse=True)
+    kept = set(newest[:1])
+    for count, form in ((days, "%Y-%j"), (weeks, "%G-%V"), (months, "%Y-%m")):
+        first = dict[str, str]()
+        for name in newest:
+            first.setdefault(datetime.fromtimestamp(copies[name].at / 1000, UTC).strftime(form), name)
+        kept.update(list(first.values())[:count])
+    return kept
 
 
 def compare_all(

@@ -1,1 +1,1 @@
-"""What surrounds a restore: choosing a backup, trials, and adding sessions to an existing library."""
+"""Restoring a backup: choosing one, trials, and adding its sessions to an existing library."""

@@ -57,16 +57,6 @@ from pipeline.sealing.seal import RecordKey
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 from pipeline.stores import NoSpaceError
 
-__all__ = [
-    "BackupRestoreResult",
-    "ChunkLocator",
-    "OpenedSeries",
-    "chunks_in",
-    "report_missing_chunks",
-    "restore",
-    "restore_records",
-]
-
 BATCH: Final = 1000
 SEALED_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
 

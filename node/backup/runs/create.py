@@ -16,7 +16,7 @@ from consensus.ids import Millis, SessionId
 from consensus.records import pack
 from node.backup.deletions.eraser import DestinationEraser, keep_reserve
 from node.backup.deletions.old_versions import note_versioning
-from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot
+from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot, select_retained
 from node.backup.last_run import describe_deleted_elsewhere
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
@@ -33,6 +33,7 @@ from node.backup.storage.locks import DestinationLocks, LockedError
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot
 from node.backup.storage.vaults import store_vault
 from node.backup.storage.workers import ProgressCallback
+from node.backup_destinations import registry
 from node.backup_destinations.cache import DAMAGED, DestinationCache, mark_old_passphrase
 from node.backup_destinations.connection import refuse_empty_mount_point
 from node.backup_destinations.destination import Destination
@@ -40,21 +41,7 @@ from node.backup_destinations.local_lock import BackupRunningError, backup_lock
 from node.backup_destinations.marker import DestinationKey, identify
 from node.backup_destinations.outcomes import save_check, update_backup_status
 from node.backup_destinations.receipts import BackupReceipt
-from node.backup_destinations.registry import (
-    destination_files,
-    expect_sessions,
-    key_at,
-    load_receipt,
-    withdraw_sessions,
-    write_receipt,
-)
-from node.backup_destinations.repository import (
-    HomeCopy,
-    ObjectChangedError,
-    SnapshotSeries,
-    fetch_piece,
-    select_retained,
-)
+from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import CommandError, reason
 from node.home.layout import RecordPaths
 from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
@@ -195,7 +182,7 @@ def back_up_and_record(
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        update_backup_status(state, key_at(state, store.title), tried=tried, trouble=why[:2000])
+        update_backup_status(state, registry.key_at(state, store.title), tried=tried, trouble=why[:2000])
         raise
     at = made.copy.at
     trouble = "; ".join(made.faults[:3])[:2000]
@@ -264,7 +251,7 @@ def _make_room(run: _Run, collected: _Collected | None, new_eraser: Callable[[],
         eraser.announce(append_only=False)
         if eraser.is_pending:
             eraser.erase({series: list_chunks(series, run.store) for series in eraser.catalog.series})
-            withdraw_sessions(run.known.state, run.known.key, eraser.erased, erased=True)
+            registry.withdraw_sessions(run.known.state, run.known.key, eraser.erased, erased=True)
 
 
 def _list(run: _Run) -> _Listed:
@@ -275,7 +262,7 @@ def _list(run: _Run) -> _Listed:
     pieces = run.series.objects(run.store, "pieces")
     formers = [former for former in catalog.series[1:] if former.name not in retired or catalog.names(former)]
     chunks = {run.series: current} | {former: list_chunks(former, run.store) for former in formers}
-    receipt = load_receipt(run.known.state, run.known.key)
+    receipt = registry.load_receipt(run.known.state, run.known.key)
     if (wanted := run.options.chunks) is None:
         wanted = includes_recordings(receipt, has_network=run.has_network, has_chunks=any(chunks.values()))
     damaged = _recheck_damaged(run, pieces, chunks, with_recordings=wanted)
@@ -367,7 +354,7 @@ def _write_files(run: _Run, pieces: PieceWriter) -> tuple[list[str], list[str]]:
     Damaged files are stored too: a restored node must refuse what they guard, which their absence may permit.
     """
     root, checks = run.source.paths.root, run.source.checks
-    for file, data in destination_files(run.known.state):
+    for file, data in registry.destination_files(run.known.state):
         pieces.add(file_key(root, file), data)
     excluded = {*run.source.excluded, Path(run.store.title)}  # the destination may be in the data directory
     faults = write_files(root, pieces, excluded)
@@ -423,7 +410,7 @@ def _note_upload(run: _Run, receipt: BackupReceipt | None, inventory: SessionInv
     present = frozenset(map(SessionId, inventory.sessions))
     if receipt is None:
         return present if run.catalog.names() else present - run.deleted
-    return expect_sessions(run.known.state, receipt, present - run.deleted)
+    return registry.expect_sessions(run.known.state, receipt, present - run.deleted)
 
 
 def _upload(uploader: PieceUploader, recordings: RecordingBackup | None, progress: ProgressCallback) -> int:
@@ -560,7 +547,7 @@ def _record(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored, 
         present=stored.present - run.eraser.erased,
         deleted_elsewhere=collected.deleted_elsewhere,
     )
-    write_receipt(run.source.paths, run.store, receipt)
+    registry.write_receipt(run.source.paths, run.store, receipt)
     uploaded = collected.uploader.uploaded
     unrepaired = [name for name in listed.damaged if name not in uploaded and not chunks.get(digest_of(name))]
     known.save_note(DAMAGED, sorted({*unrepaired, *pruned.damaged}))

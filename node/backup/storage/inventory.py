@@ -6,9 +6,8 @@ A snapshot starts with its inventory, in pieces of its own:
     "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing if the session is open or has lost records
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
-Snapshots of releases up to 0.4.0 have no "H". Some earlier ones have no inventory, so their records are read instead.
-Sessions are compared and not counted: a data directory that lost ten sessions and recorded ten more has as many as
-before.
+Snapshots of releases up to 0.4.0 have no "H", and the records of one without an inventory are read instead. Sessions
+are compared and not counted: a data directory that lost ten sessions and recorded ten more has as many as before.
 """
 
 import os

@@ -12,13 +12,15 @@ import pytest
 import trio
 
 from consensus.ids import Millis
+from node.backup.deletions.prune import select_retained
 from node.backup.last_run import overdue_warning
 from node.backup.options import BackupOptions
-from node.backup.restores.restore import OpenedSeries, restore
+from node.backup.restores.restore import restore
 from node.backup.runs.create import back_up
 from node.backup.source import BackupSource
+from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.outcomes import load_backup_status
-from node.backup_destinations.repository import HomeCopy, SnapshotSeries, select_retained
+from node.backup_destinations.repository import HomeCopy, SnapshotSeries
 from node.cli import main
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from node.backup.options import BackupOptions
-from node.backup.restores.restore import OpenedSeries, restore
+from node.backup.restores.restore import restore
 from node.backup.runs.create import back_up
 from node.backup.source import BackupSource
+from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home

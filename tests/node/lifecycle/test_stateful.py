@@ -116,7 +116,7 @@ def test_unattended_disks(absent_owner):
 
 UNATTENDED_FAULTS = {
     "absent disks are forgotten": ("sessions.deletions.remains.possible_copies", lambda *_: [], "name"),
-    "returning disks are not checked": ("backup.checks.due.is_check_due", lambda *_: False, "was not checked"),
+    "returning disks are not checked": ("backup.checks.results.is_check_due", lambda *_: False, "was not checked"),
     "nothing is overdue": ("upkeep.problems.overdue_work", lambda *_: [], "no alert"),
     "a trial erases": ("backup.restore.begin_trial", lambda *_: None, "trial does not|cannot be restored"),
 }
