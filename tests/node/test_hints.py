@@ -56,7 +56,7 @@ PLAIN_VALUES: Final = {
     },
     "Lucid's own words": {
         *("version('lucid-node')", "NAME.removesuffix('.service')", "self.prog", "mode.name.lower()", "right", "verb"),
-        *("partitions: unpack", "share_terminal: line", "keys: command"),
+        *("cloud_init: unpack", "share_terminal: line", "keys: command"),
     },
     "addresses and codes without special characters": {
         *("_tron(account)", "left['router']", "one['address']", "pool['code']", "results['next']", "onion: address"),

@@ -5,7 +5,7 @@ from typing import Any
 from consensus.ids import Digest, NodeId
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.index_pages import page_name
-from node.sessions.index import metadata_archive as metadata_archive_parts
+from node.sessions.index import metadata_archive
 from node.sessions.index.catalog_format import (
     HolderRecord,
     IndexPage,
@@ -35,8 +35,6 @@ def catalog_v1() -> dict[str, Any]:
         "name": NAME.hex(),
         "roots": [root.hex() for root in ROOTS],
         "page_pointer": write_page_pointer(POINTER, SECRETS).hex(),
-        "dossier_parts": metadata_archive_parts.seal_index(
-            (PLACEMENT,), SESSION, SECRETS.session_secret(2, SESSION)
-        ).hex(),
+        "dossier_parts": metadata_archive.seal_index((PLACEMENT,), SESSION, SECRETS.session_secret(2, SESSION)).hex(),
         "revocation": replica_frames.encode_revoked(CHUNK, STRANGER).hex(),
     }

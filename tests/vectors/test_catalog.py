@@ -7,7 +7,7 @@ import cbor2
 from blake3 import blake3
 
 from node.overlay.replica_protocol import replica_frames
-from node.sessions.index import metadata_archive as metadata_archive_parts
+from node.sessions.index import metadata_archive
 from node.sessions.index.catalog_format import IndexPage, read_holder_record, read_page_pointers
 from node.sessions.index.pointer import read_pointer
 from tests.vectors import cataloged
@@ -28,5 +28,5 @@ def test_stored_page_resolves_to_its_session():
     assert read_pointer(page.bodies[0], SECRETS) == PLACEMENT
     assert (STRANGER, 2) in read_holder_record(page.bodies[1], SECRETS).by_file()[CHUNK[:8]]
     index = bytes.fromhex(STORED["dossier_parts"])
-    assert metadata_archive_parts.open_index(index, SESSION, SECRETS.session_secret(2, SESSION)) == (PLACEMENT,)
+    assert metadata_archive.open_index(index, SESSION, SECRETS.session_secret(2, SESSION)) == (PLACEMENT,)
     assert replica_frames.read(bytes.fromhex(STORED["revocation"])) == replica_frames.HolderRevoked(CHUNK, STRANGER)

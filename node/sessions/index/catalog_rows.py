@@ -9,7 +9,7 @@ key                               value
 "unreadable", key                 a body that is sealed under a master key which the vault does not have
 "holders", session, key           a holder record of a session that was restored
 "unrestored", session, archive    the Placement of a metadata archive whose session is not on this disk
-"parts", archive                  the concatenated names of its parts (metadata_archive_parts.py)
+"parts", archive                  the concatenated names of its parts (metadata_archive.py)
 "edition", session, archive       empty: storage nodes may hold this metadata archive (editions.py)
 "erased", name                    empty: the page was removed here (erasure.py), and is yet to be replaced elsewhere
 "erasure", step                   the progress of erasing deleted sessions; see the constants

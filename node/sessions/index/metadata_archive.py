@@ -31,6 +31,7 @@ from pipeline.proofs.manifest import Manifest, Signed, open_opening, order
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/dossier/v1"
+PARTS_LABEL: Final = b"lucid/dossier-parts/v1"
 BYTES_MAX: Final = 1 << 25
 """The size limit of one file; a larger archive is stored in parts."""
 _VERSION: Final = b"\x01"
@@ -65,11 +66,14 @@ def unseal(data: bytes, session: SessionId, secret: bytes) -> Dossier:
         raise MalformedError("not a metadata archive of a supported version")
     if len(data) < len(_VERSION) + RecordKey.OVERHEAD:
         raise MalformedError("the metadata archive is truncated")
+    return unpack(Dossier, _decrypt(data[len(_VERSION) :], LABEL, session, secret))
+
+
+def _decrypt(sealed: bytes, label: bytes, session: SessionId, secret: bytes) -> bytes:
     try:
-        plain = RecordKey.derive(session, secret, LABEL).open(data[len(_VERSION) :], LABEL + session)
+        return RecordKey.derive(session, secret, LABEL).open(sealed, label + session)
     except ChunkAuthenticationError:
         raise MalformedError("the metadata archive was modified, or belongs to another session") from None
-    return unpack(Dossier, plain)
 
 
 def rows(dossier: Dossier, session: SessionId) -> list[Put]:
@@ -101,9 +105,6 @@ class DossierParts:
     parts: Annotated[tuple[Placement, ...], Most(1 << 12)]
 
 
-PARTS_LABEL: Final = b"lucid/dossier-parts/v1"
-
-
 def split(sealed: bytes) -> list[bytes]:
     """Return the parts of a sealed metadata archive; none if it fits into one file."""
     size = BYTES_MAX // 2
@@ -124,11 +125,7 @@ def open_index(data: bytes, session: SessionId, secret: bytes) -> tuple[Placemen
     """Return the parts that a file lists; none if it is a whole metadata archive. Raises MalformedError."""
     if not data.startswith(_INDEX) or len(data) < len(_INDEX) + RecordKey.OVERHEAD:
         return ()
-    try:
-        plain = RecordKey.derive(session, secret, LABEL).open(data[len(_INDEX) :], PARTS_LABEL + session)
-    except ChunkAuthenticationError:
-        raise MalformedError("the metadata archive was modified, or belongs to another session") from None
-    return unpack(DossierParts, plain).parts
+    return unpack(DossierParts, _decrypt(data[len(_INDEX) :], PARTS_LABEL, session, secret)).parts
 
 
 def parts_rows(index: Digest, parts: tuple[Placement, ...]) -> list[Put]:

@@ -65,10 +65,7 @@ class KeyApi:
         """Encrypt one session's secret under a passphrase, and sign the result."""
         opened = self._opened
         phrase = validate_new_passphrase(request.args["passphrase"], request.args["passphrase"])
-        try:
-            session = SessionId(bytes.fromhex(request.args["session"]))
-        except ValueError as error:
-            raise UsageError("a session ID must be 64 hex digits") from error
+        session = _session_id(request.args["session"])
         if (kept := await load_one(opened.store, session)) is None:
             raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
 
@@ -164,11 +161,15 @@ class PlaybackKeyApi:
 
     async def _key(self, request: Request[key_calls.SessionKeyArguments]) -> key_calls.SessionKeyResult:
         """Return the secret of this session only. Any client of the socket may request that of any session."""
-        try:
-            session = SessionId(bytes.fromhex(request.args["session"]))
-        except ValueError as error:
-            raise UsageError("a session ID must be 64 hex digits") from error
+        session = _session_id(request.args["session"])
         if (row := await self._store.get("sessions", (session,))) is None:
             raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
         opening = unpack(Opening, unpack(Signed, row).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}
+
+
+def _session_id(text: str) -> SessionId:
+    try:
+        return SessionId(bytes.fromhex(text))
+    except ValueError as error:
+        raise UsageError("a session ID must be 64 hex digits") from error

@@ -18,8 +18,8 @@ from node.net.host import Host
 from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.index import metadata_archive
 from node.sessions.index import metadata_archive as dossier
-from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
@@ -134,11 +134,11 @@ class SessionLifecycle:
         generation = kept.opening.key_generation
         secret = self._library.secrets.session_secret(generation, session)
         data = await trio.to_thread.run_sync(dossier.seal, kept, whole, session, secret)
-        placed = [await self._place_file(session, generation, part) for part in metadata_archive_parts.split(data)]
+        placed = [await self._place_file(session, generation, part) for part in metadata_archive.split(data)]
         parts = tuple([placement for placement in placed if placement is not None])
         if len(parts) < len(placed):
             return
-        data = metadata_archive_parts.seal_index(parts, session, secret) if parts else data
+        data = metadata_archive.seal_index(parts, session, secret) if parts else data
         pointer = await self._place_file(session, generation, data)
         if pointer is None:
             return
@@ -149,7 +149,7 @@ class SessionLifecycle:
         ):
             return  # a file was placed again in the meantime
         await self._library.store.commit(
-            [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+            [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive.parts_rows(pointer.chunk, parts)]
         )
         self._review.note(session, resume=True)
         self._log.info("session.filed", session=session, chunks=len(whole))

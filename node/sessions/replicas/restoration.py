@@ -30,7 +30,6 @@ from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index import metadata_archive
-from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_reader import CatalogReader
@@ -234,7 +233,7 @@ class Restoration:
                 continue
             secret = self._library.secrets.session_secret(pointer.generation, session)
             with suppress(MalformedError):
-                if not metadata_archive_parts.open_index(sealed, session, secret):
+                if not metadata_archive.open_index(sealed, session, secret):
                     archive = metadata_archive.unseal(sealed, session, secret)
                     sessions[session] = [*_archive_rows(archive, pointer, ()), *_pointer_rows(pointers[pointer])]
         if sessions:
@@ -275,10 +274,10 @@ class Restoration:
             secret = self._library.secrets.session_secret(pointer.generation, session)
             try:
                 data = [await self._file(pointer, hints)]
-                parts = metadata_archive_parts.open_index(data[0], session, secret)
+                parts = metadata_archive.open_index(data[0], session, secret)
                 data += [await self._file(part, hints) for part in parts]
                 archive = metadata_archive.unseal(
-                    metadata_archive_parts.join(data[1:]) if parts else data[0], session, secret
+                    metadata_archive.join(data[1:]) if parts else data[0], session, secret
                 )
             except (ReplicaNotFoundError, MalformedError) as problem:
                 self._log.debug("session.missing", session=session, reason=problem)
@@ -400,7 +399,7 @@ class Restoration:
 def _archive_rows(archive: metadata_archive.Dossier, pointer: Placement, parts: Sequence[Placement]) -> list[Put]:
     """Return the rows of a session and of the files of its metadata archive."""
     session = pointer.session
-    rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, tuple(parts))]
+    rows = [*metadata_archive.rows(archive, session), *metadata_archive.parts_rows(pointer.chunk, tuple(parts))]
     for file in (pointer, *parts):
         rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
     rows += [edition_row(session, part.chunk) for part in parts]

@@ -293,45 +293,36 @@ class SessionReview:
         """Withdraw superseded metadata archives if the current one is as safe; return whether none is left."""
         if not older:
             return True
-        if await retire_metadata_archives(self._library, self._inventory, self._catalog, session, older, copies):
+        if await self._delete_archives(session, older, copies):
             self.on_retired()
             return True
         self._retiring.add(session)
         return False
 
+    async def _delete_archives(self, session: SessionId, older: Sequence[Digest], copies: int) -> bool:
+        """Delete older metadata archives if the current one, with `copies` replicas, makes them unnecessary.
 
-async def retire_metadata_archives(
-    library: SessionLibrary,
-    inventory: Inventory,
-    catalog: Catalog,
-    session: SessionId,
-    older: Sequence[Digest],
-    copies: int,
-) -> bool:
-    """Delete older metadata archives if the current one, with `copies` replicas, makes them unnecessary.
-
-    It must have as many replicas as any of them, and storage nodes must hold the page that points to it. Return whether
-    they were deleted.
-    """
-    filed = library.store.peek(DOSSIERS, (session,))
-    needed = max(1, *(min(inventory.terms.copies, inventory.copies(file) or 0) for file in older))
-    if filed is None or copies < needed or not catalog.is_safe():
-        return False
-    current = unpack(Placement, filed)
-    if any(file in older for file in files_of(library.store, current.chunk)) or current.generation >= len(
-        library.secrets.masters
-    ):
-        return False
-    if not is_known(library.store, write_pointer(current, library.secrets)):
-        return False
-    rows: list[Put | Delete] = [Put(DOSSIERS, (session,), filed, filed)]  # it must still be the current one
-    for file in older:
-        rows += [Delete(CATALOG, ("edition", session, file)), Delete(PLACEMENTS, (file,)), Delete("files", (file,))]
-        rows += [Delete(CATALOG, ("parts", file)), Put(LEAVING, (file,), b"")]
-    try:
-        await library.store.commit(rows)
-    except CommitConflictError:
-        return False
-    for file in older:
-        await trio.to_thread.run_sync(library.chunks.delete, file)
-    return True
+        It must have as many replicas as any of them, and storage nodes must hold the page that points to it. Return
+        whether they were deleted.
+        """
+        filed = self._store.peek(DOSSIERS, (session,))
+        needed = max(1, *(min(self._inventory.terms.copies, self._inventory.copies(file) or 0) for file in older))
+        if filed is None or copies < needed or not self._catalog.is_safe():
+            return False
+        current = unpack(Placement, filed)
+        is_among_older = any(file in older for file in files_of(self._store, current.chunk))
+        if is_among_older or current.generation >= len(self._library.secrets.masters):
+            return False
+        if not is_known(self._store, write_pointer(current, self._library.secrets)):
+            return False
+        rows: list[Put | Delete] = [Put(DOSSIERS, (session,), filed, filed)]  # it must still be the current one
+        for file in older:
+            rows += [Delete(CATALOG, ("edition", session, file)), Delete(PLACEMENTS, (file,)), Delete("files", (file,))]
+            rows += [Delete(CATALOG, ("parts", file)), Put(LEAVING, (file,), b"")]
+        try:
+            await self._store.commit(rows)
+        except CommitConflictError:
+            return False
+        for file in older:
+            await trio.to_thread.run_sync(self._library.chunks.delete, file)
+        return True

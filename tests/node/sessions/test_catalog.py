@@ -15,7 +15,6 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.replica_protocol.host_messages import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, index_log, metadata_archive
-from node.sessions.index import metadata_archive as metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
@@ -177,7 +176,7 @@ async def test_archives_of_earlier_release_are_distinguished_from_chunks():
 async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, monkeypatch):
     monkeypatch.setattr(metadata_archive, "BYTES_MAX", 2000)
     # The disk is lost before superseded archives are withdrawn.
-    monkeypatch.setattr(review, "retire_metadata_archives", AsyncMock(return_value=False))
+    monkeypatch.setattr(review.SessionReview, "_delete_archives", AsyncMock(return_value=False))
     abandoned_part = b"part of an archive that was superseded before it had a pointer"
     secrets, made = Secrets.generate(), small()
     session = made.opening.session
@@ -194,7 +193,7 @@ async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, mo
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (1, 0)
             assert await load_one(again.opened.store, session) == before
-            assert metadata_archive_parts.files_of(again.opened.store, parts[0].chunk) == [part.chunk for part in parts]
+            assert metadata_archive.files_of(again.opened.store, parts[0].chunk) == [part.chunk for part in parts]
 
 
 async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(tmp_path):
