@@ -255,7 +255,8 @@ node.volunteering -> node.volunteering: limits=owners usage=owners
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth
-node.web.pages -> node.web.pages: wording=i18n
+node.web.forms -> node.web.pages: device_forms=access
+node.web.pages -> node.web.pages: diagnosis=overview wording=i18n
 node.web.pages -> node.web.payout_pages: earnings governance payout_requests payout_stages payouts
 node.web.pages -> node.web.session_pages: deleting exporting search session sessions
 node.web.playback -> node.web.playback: tile_feed=recordings

@@ -23,7 +23,7 @@ from node.web.daemon_client import DaemonClient
 from node.web.errors import handle_errors
 from node.web.events import ChangeFeed
 from node.web.middleware import SecurityMiddleware
-from node.web.pages.diagnosis import Diagnoses
+from node.web.pages.overview import Diagnoses
 from node.web.pages.routes import router as pages
 from node.web.playback.bookmarks import router as bookmarks
 from node.web.playback.recordings import Recordings

@@ -2,21 +2,28 @@
 
 Only ending access needs no TOTP code, because it may be urgent. A link, a password or a TOTP secret appears only in the
 response to the form that asked for it.
+
+The forms that add and change a device are checked first, so that a mistake uses up no TOTP code.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
-from typing import Final
+from math import inf
+from typing import Final, TypeVar
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from consensus.ids import NodeId
 from node.access.desktops.control import restart_desktop
-from node.access.devices import AccessDevice, AccessRecord, Factor, load_record
+from node.access.devices import AccessDevice, AccessRecord, DesktopChoice, DeviceDesktop, Factor, load_record
 from node.access.managing import actions
-from node.access.managing.changes import change_device
+from node.access.managing.actions import DeviceRequest
+from node.access.managing.changes import DeviceChange, change_device, parse_idle_limit
 from node.access.managing.grants import given_grants, revoke_given_grant
 from node.access.managing.overview import access_overview, client_key_text, saving_command, separation_warning
+from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.access.managing.promotion import promote_guest
 from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
@@ -26,17 +33,21 @@ from node.sharing.managing.running_share import RunningShare
 from node.sharing.policies.policy_file import read_policy
 from node.text import value_parsers
 from node.text.console import shell_word
+from node.virtual_desktops.application.command import application_name
 from node.wallet.sign_in_factors import otpauth
 from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.errors import forms_on
-from node.web.forms.device_forms import parse_field, read_change, read_new_device
+from node.web.forms.refusals import about_field
 from node.web.pages.policies import policy_names, policy_path
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from pipeline.proofs.policy import Policy
+from pipeline.proofs.rights import Right
 
 router: Final = APIRouter(prefix="/access", dependencies=[*OPERATOR, needs(Scope.WATCH), forms_on("/access")])
+_Value = TypeVar("_Value")
 
 
 @router.get("", dependencies=[NOT_LOGGED])
@@ -75,7 +86,7 @@ async def add_device(request: Request, ask: DaemonClientDep, who: Authenticated,
 @router.post("/change", dependencies=[logs("change device")])
 async def change(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Change a device, and show its second factor if that is new."""
-    wanted = await ask.run_in_thread(read_change, sent, (await _record(ask)).find(sent["name"]))
+    wanted = await ask.run_in_thread(_read_change, sent, (await _record(ask)).find(sent["name"]))
     terms = ("user", "factor", "visit", "lasts", "no_expiry", "ask", "idle", "storage")
     add_log_details(
         request, rights=" ".join(sorted(wanted.allow)), **{name: sent[name] for name in terms if sent[name]}
@@ -157,8 +168,8 @@ async def change_address(request: Request, ask: DaemonClientDep, who: Authentica
 @router.post("/promote", dependencies=[logs("promote guest"), forms_on("/remote")])
 async def promote(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Promote a guest of a running session. The link and the password go to the guest alone."""
-    lasts = parse_field(sent, "lasts", value_parsers.duration)
-    guest = parse_field(sent, "node", value_parsers.key)
+    lasts = _parse_field(sent, "lasts", value_parsers.duration)
+    guest = _parse_field(sent, "node", value_parsers.key)
     await check_totp(request, who, sent)
     added = await promote_guest(ask.home, await RunningShare.find(ask.home, sent["session"]), guest, lasts)
     add_log_details(request, name=added.device.name, rights=" ".join(added.device.rights))
@@ -173,7 +184,7 @@ async def _record(ask: DaemonClient) -> AccessRecord:
 
 def _device_request(home: Home, sent: Mapping[str, str]) -> actions.DeviceRequest:
     policy = read_policy(str(policy_path(home, sent["policy"])), lambda _warning: None) if sent["policy"] else None
-    return read_new_device(home, sent, policy)
+    return _read_new_device(home, sent, policy)
 
 
 def _with_secrets(added: actions.AddedDevice) -> dict[str, object]:
@@ -199,3 +210,89 @@ async def _page(request: Request, ask: DaemonClient, **shown: object) -> Respons
         values["problem"] = problem
     values |= {"policies": await ask.run_in_thread(policy_names), "home": shell_word(ask.home.path)}
     return page(request, "access.html", values | shown)
+
+
+def _parse_field(sent: Mapping[str, str], name: str, parse: Callable[[str], _Value]) -> _Value:
+    """Return a field's value. Raises UsageError, which the page shows at that field."""
+    with about_field(name):
+        try:
+            return parse(sent[name].strip())
+        except value_parsers.InvalidValueError as error:
+            raise UsageError(f"{name}: {error}") from error
+
+
+def _read_new_device(home: Home, sent: Mapping[str, str], policy: Policy | None) -> DeviceRequest:
+    """Return the checked request for a new device. Raises CommandError."""
+    if (choice := DesktopChoice.__members__.get(sent["desktop"].upper())) is None:
+        raise UsageError("the field `desktop` must be one of virtual, login, either")
+    user, node = _user(sent), _optional(sent, "node", value_parsers.key)
+    desktop = DeviceDesktop(
+        choice,
+        sent["start"].strip(),
+        sent["account"].strip(),
+        application=sent["app"].strip(),
+        layout=sent["layout"].strip(),
+        storage_bytes=_optional(sent, "storage", value_parsers.size),
+    )
+    if user is None or sent["custom"]:
+        rights, is_sandboxed = _ticked_rights(sent), not (sent["no_sandbox"] or desktop.account)
+    else:
+        rights, is_sandboxed = usual_rights(user, policy), is_usually_sandboxed(user, desktop)
+    wanted = DeviceRequest(
+        name=sent["name"],
+        totp=sent["factor"] == "totp",
+        node=NodeId(bytes.fromhex(node)) if node else None,
+        rights=rights,
+        desktop=replace(desktop, is_sandboxed=is_sandboxed),
+        policy=policy,
+        lasts=_optional(sent, "lasts", value_parsers.duration),
+        is_owner=user is DeviceUser.OWNER,
+        needs_admission=bool(sent["ask"]),
+        idle=_optional(sent, "idle", parse_idle_limit),
+    )
+    wanted.check(home.path.stat().st_uid)
+    return wanted
+
+
+def _read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> DeviceChange:
+    """Return the checked change to a device. Raises CommandError."""
+    lasts, storage = _optional(sent, "lasts", value_parsers.duration), _optional(sent, "storage", value_parsers.size)
+    if lasts and sent["no_expiry"]:
+        with about_field("lasts"):
+            raise UsageError("enter a new expiry or remove the expiry, but not both")
+    # The form shows only the application's name, which therefore stands for the whole stored command.
+    application, stored = sent["app"].strip(), device.desktop.application
+    change = DeviceChange(
+        allow=_ticked_rights(sent),
+        deny=frozenset(Right) - _ticked_rights(sent),
+        new_password=sent["factor"] == "password",
+        totp=sent["factor"] == "totp",
+        keeps_visit=sent["visit"] == "keep" if sent["visit"] else None,
+        lasts=inf if sent["no_expiry"] else lasts,
+        idle=_optional(sent, "idle", parse_idle_limit) or inf,
+        is_owner=_user(sent) is DeviceUser.OWNER,
+        needs_admission=bool(sent["ask"]),
+        session=sent["start"].strip(),
+        application=None if stored and application == application_name(stored) else application,
+        layout=sent["layout"].strip(),
+        storage_bytes="default" if storage is None else storage,
+    )
+    change.checked(device, home.path.stat().st_uid)
+    if change.has_factor:
+        with about_field("visit"):
+            change.check_visit(home, device)
+    return change
+
+
+def _optional(sent: Mapping[str, str], name: str, parse: Callable[[str], _Value]) -> _Value | None:
+    return _parse_field(sent, name, parse) if sent[name].strip() else None
+
+
+def _ticked_rights(sent: Mapping[str, str]) -> frozenset[Right]:
+    return frozenset(right for right in Right if sent[f"right {right}"])
+
+
+def _user(sent: Mapping[str, str]) -> DeviceUser | None:
+    if sent["user"] not in {"", *DeviceUser}:
+        raise UsageError("the field `user` must be one of owner, guest")
+    return DeviceUser(sent["user"]) if sent["user"] else None

@@ -1,22 +1,36 @@
-"""The overview page: the main jobs, the node's health and problems, its recent recordings, and its charts."""
+"""The overview page: the main jobs, the node's health and problems, its recent recordings, and its charts.
 
+The page refreshes too often to run the checks of `doctor` every time. They start programs and walk the data directory,
+so their result is reused until one of the files changes through which an action can fix a problem, or for a minute at
+most.
+"""
+
+import os
+import threading
+import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any, Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.alerts.findings import Finding
+from node.alerts.rules import RULES
+from node.alerts.state import load_health_state
 from node.backup.upkeep import BACKUP, BACKUP_LANE
+from node.backup_destinations.registry import DIRECTORY as RECEIPTS
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
+from node.exits import CommandError
 from node.files.failures import activity_for
 from node.health.calls import STATUS
-from node.health.doctor import check_daemon, run_checks, status_findings
+from node.health.doctor import check_daemon, machine_checks, run_checks, status_findings
 from node.health.isolation import reaches_no_member
-from node.health.status import protection_status, status_of
+from node.health.status import StoredStatus, protection_status, status_of, stored_status
 from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.sessions.protection import KnownBackups
@@ -25,7 +39,6 @@ from node.sharing.calls import DESKS
 from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
-from node.web.pages.diagnosis import Diagnoses, HomeWithDefaults
 from node.web.rendering import page
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages.descriptions import titles_of
@@ -34,6 +47,71 @@ router: Final = APIRouter()
 NEWEST: Final = 4
 UNKNOWN: Final[Mapping[str, object]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
 """Defaults for the fields that only a running daemon reports."""
+REUSE_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """The state of the machine and the data directory, without that of the daemon."""
+
+    stored: StoredStatus
+    findings: tuple[tuple[str, Finding], ...]
+    """Each finding with the name of its check."""
+    alerts: tuple[tuple[frozenset[str], Finding], ...]
+    """Each firing alert, after the codes of the findings that would report the same problem."""
+
+
+class HomeWithDefaults(Home):
+    """A data directory whose status can be shown beside the finding that its settings are invalid. Only for reading."""
+
+    def config(self) -> Config:
+        """Return the settings, or the defaults if they cannot be used."""
+        try:
+            return super().config()
+        except CommandError:
+            return Config()
+
+
+class Diagnoses:
+    """The most recent diagnosis of one data directory."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._watched = home.path, home.settings, home.redo, home.backups, home.backups / RECEIPTS, home.alerts
+        self._lock = threading.Lock()
+        self._last: tuple[list[int], float, Diagnosis] | None = None
+
+    def current(self, *, is_forced: bool = False) -> Diagnosis:
+        """Return the diagnosis, after running the checks if it may be out of date. Blocks; raises CommandError."""
+        with self._lock:
+            changed, now = [*map(_changed_at, self._watched)], time.monotonic()
+            if is_forced or self._last is None or self._last[0] != changed or now >= self._last[1]:
+                diagnosis = _diagnose(self._home)
+                changed[0] = _changed_at(self._home.path)  # one check creates and removes a socket there
+                self._last = changed, now + REUSE_S, diagnosis
+            return self._last[2]
+
+
+def _changed_at(path: Path) -> int:
+    try:
+        return os.stat(path).st_ctime_ns
+    except OSError:
+        return 0
+
+
+def _diagnose(home: Home) -> Diagnosis:
+    home.check()
+    checks = {name: check for name, check in machine_checks().items() if name != "daemon"}
+    firing = load_health_state(home).firing
+    return Diagnosis(
+        stored_status(HomeWithDefaults(home.path)),
+        tuple((name, finding) for name, findings in run_checks(home, checks) for finding in findings),
+        tuple(
+            (frozenset(rule.codes), Finding(rule.codes[0], firing[rule.alert].says))
+            for rule in RULES
+            if rule.alert in firing
+        ),
+    )
 
 
 @router.get("/", dependencies=[NOT_LOGGED])

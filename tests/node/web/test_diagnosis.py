@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.home.data_directory import Home
-from node.web.pages.diagnosis import Diagnoses, Diagnosis
+from node.web.pages.overview import Diagnoses, Diagnosis
 from tests.system.homes import Homes
 
 pytestmark = pytest.mark.component
@@ -26,7 +26,7 @@ def test_checks_repeat_after_a_change_a_reload_or_a_minute(tmp_path: Path, monke
     assert "backup.late" in codes(diagnoses.current()) - codes(first)
     home.vault.chmod(0o644)
     assert "file.open" not in codes(diagnoses.current())
-    monkeypatch.setattr("node.web.pages.diagnosis.REUSE_S", 0)
+    monkeypatch.setattr("node.web.pages.overview.REUSE_S", 0)
     assert "file.open" in codes(diagnoses.current(is_forced=True))
     home.vault.chmod(0o600)
     assert "file.open" not in codes(diagnoses.current())

@@ -15,8 +15,7 @@ from node.home.data_directory import Home
 from node.sessions.keys.key_restore_test import Drill
 from node.wallet.new_home import create_home
 from node.web.accounts import ROLES
-from node.web.pages.diagnosis import Diagnoses
-from node.web.pages.overview import overview
+from node.web.pages.overview import Diagnoses, overview
 from node.web.rendering import HERE
 from node.web.session_pages.descriptions import DescribedGuest, Description, SessionTitle
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
