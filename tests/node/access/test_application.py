@@ -2,6 +2,7 @@
 
 import os
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,7 @@ from node.access.desktops.sandbox import desktop_files
 from node.access.devices import DeviceDesktop
 from node.exits import CommandError
 from node.sharing.connections.guest_rights import Level
+from node.sharing.host.desktop import SharedDesktop
 from node.sharing.input.x11_input import X11InputInjector
 from node.virtual_desktops.application import supervision
 from node.virtual_desktops.application.command import application_name, check_application
@@ -87,6 +89,8 @@ async def test_fixed_layout_types_on_real_keys_or_reports_a_loss(tmp_path):
 async def test_application_survives_a_short_absence_only(ending, grace_s, autojump_clock):
     guest, changes = SimpleNamespace(watches=False, ending=""), trio.lowlevel.ParkingLot()
     desktop = SimpleNamespace(guests=[guest], guest_list=[guest], wait_changed=changes.park)
+    desktop.has_working_guest = partial(SharedDesktop.has_working_guest, desktop)
+    desktop.may_guest_return = partial(SharedDesktop.may_guest_return, desktop)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(supervision._cancel_when_alone, desktop, nursery.cancel_scope)
         for guests, why in (([], ""), ([guest], ""), ([], ending)):
