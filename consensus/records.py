@@ -118,6 +118,11 @@ def from_value(kind: type[Record], value: Value) -> Record:
     return result
 
 
+def field_reader(hint: Any, where: str) -> _Reader:
+    """Return the function that checks a decoded value of a field's type. Its MalformedError calls the field `where`."""
+    return _field(hint, where).read
+
+
 @cache
 def _codec(kind: Any) -> _Codec:
     hints = get_type_hints(kind, include_extras=True)

@@ -1,79 +1,170 @@
-"""The listener's child processes. Each exchanges lines of JSON with it on a socket."""
+"""The messages between the listener and the processes of visits and desktops, and the entry of those processes.
 
-import json
-import signal
+Released listeners and desktops expect a string in every field.
+"""
+
 import socket
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Annotated, Final, cast
 
 import trio
 
-from node.exits import DONE, CommandError
+from consensus.encoding import MalformedError
+from consensus.ids import Millis
+from consensus.records import pack, unpack
+from node.access.devices import AccessDevice, DeviceDesktop
+from node.exits import DONE, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.runtime import entrypoint
-from pipeline.child import child
-from pipeline.programs import python_command
+from pipeline.child_channel import ChildChannel
+from pipeline.child_messages import REST, AsText, ChildFailure, Message, dump_message
 
-Fields = dict[str, str]
-
-
-class ParentChannel:
-    """One end of the socket between the listener and a child."""
-
-    def __init__(self, sock: socket.socket) -> None:
-        self._stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-        self._sending = trio.Lock()
-        self._unread = b""
-
-    async def send(self, **fields: str) -> None:
-        """Send a message, unless the other process has gone."""
-        with suppress(trio.BrokenResourceError):
-            async with self._sending:
-                await self._stream.send_all(json.dumps(fields).encode() + b"\n")
-
-    async def receive(self) -> Fields | None:
-        """Return the next message, or None once the other process has gone."""
-        with suppress(trio.BrokenResourceError):
-            while b"\n" not in self._unread and (data := await self._stream.receive_some()):
-                self._unread += data
-        message, is_whole, self._unread = self._unread.partition(b"\n")
-        return json.loads(message) if is_whole else None
-
-    def close(self) -> None:
-        """Close this end."""
-        self._stream.socket.close()
+_DECIMAL: Final = AsText(str, int)
+_Flag = Annotated[bool, AsText(lambda _is_set: "", lambda _text: True)]
 
 
-@asynccontextmanager
-async def start_child(module: str, home: Home, fds: Sequence[int] = ()) -> AsyncIterator[ParentChannel]:
-    """Run a module that calls `run_child`, until the context exits. It inherits `fds` and the standard error."""
-    ours, theirs = socket.socketpair()
-    command = python_command(module, home.path, theirs.fileno())
-    with closing(ParentChannel(ours)) as channel, theirs:
-        async with child(command, stderr=2, pass_fds=(theirs.fileno(), *fds), ending=signal.SIGTERM):
-            theirs.close()
-            yield channel
+def _packed(kind: type) -> AsText:
+    return AsText(lambda record: pack(record).hex(), lambda text: unpack(kind, bytes.fromhex(text)))
 
 
-def run_child(work: Callable[[Home, ParentChannel, Fields], Awaitable[None]]) -> int:
-    """Run a child's work on the first message, and send any error as `{"error": …}`. Return the exit code."""
+@dataclass(frozen=True, slots=True)
+class DesktopOrder:
+    """The first message to a desktop's process. `hidden` is a file that a sandbox must not show."""
+
+    device: str
+    desktop: Annotated[DeviceDesktop, _packed(DeviceDesktop)]
+    hidden: str
+    kind: str = ""
+    trial: _Flag = False
+    shared: _Flag = False
+    """Whether the desktop gets a socket."""
+    lasting: _Flag = False
+    """Whether it outlives the connection on which the order came."""
+
+
+@dataclass(frozen=True, slots=True)
+class DesktopDescription:
+    """What a running desktop sends on each connection."""
+
+    DISPLAY: str
+    XAUTHORITY: str
+    since: Annotated[Millis, _DECIMAL]
+    kind: str
+    application: str = ""
+    """The socket on which a desktop with one application offers to run it."""
+    failing: str = ""
+    """A file that exists while the failed session waits for its next attempt."""
+    attended: _Flag = field(default=False, compare=False)
+    """Whether another process is connected."""
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The variables that lead to the desktop."""
+        return {"DISPLAY": self.DISPLAY, "XAUTHORITY": self.XAUTHORITY}
+
+
+@dataclass(frozen=True, slots=True)
+class EndDesktop:
+    """Tells a desktop to end its programs, and then to close the connection."""
+
+    end: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class VisitOrder:
+    """The first message to a visit's process. It inherits the descriptors `keys` and `listener`."""
+
+    device: Annotated[AccessDevice, _packed(AccessDevice)]
+    keys: str
+    address: str
+    secret: Annotated[bytes, AsText(bytes.hex, bytes.fromhex)]
+    listener: Annotated[int, _DECIMAL]
+    gateway: Annotated[int, _DECIMAL]
+    notice: str
+    rescue: str | None = None
+    """Why this is a rescue visit; empty for any other."""
+    locker: str = ""
+    """What had locked the logged-in desktop."""
+    since: Annotated[Millis | None, _DECIMAL] = None
+    """When the virtual desktop started; None for the logged-in one."""
+    application: str = ""
+    variables: Annotated[dict[str, str], REST] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class VisitSession:
+    """Sent once the session's opening is stored and the device may come in, and again once the session is sealed."""
+
+    session: str
+    rescue: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class GuestWaiting:
+    """Names the guest who waits for the owner's admission."""
+
+    waiting: str
+
+
+@dataclass(frozen=True, slots=True)
+class GuestAdmitted:
+    """Reports that the guest is in."""
+
+    admitted: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class VisitEnded:
+    """Reports why the guest can no longer return."""
+
+    ended: str
+
+
+@dataclass(frozen=True, slots=True)
+class IdleLimit:
+    """Gives a visit a new idle limit in seconds, or none with 0."""
+
+    idle: Annotated[int, _DECIMAL]
+
+
+@dataclass(frozen=True, slots=True)
+class StopVisit:
+    """Tells a visit's process to end its session, and why."""
+
+    stop: str
+
+
+async def expect_message(channel: ChildChannel, if_gone: str, *kinds: type[Message]) -> Message:
+    """Return a child's next message of these kinds. Raises UnavailableError if the child has failed or gone."""
+    try:
+        message = await channel.receive(ChildFailure, *kinds) or ChildFailure(if_gone)
+    except MalformedError as error:
+        raise UnavailableError(str(error)) from error
+    if isinstance(message, ChildFailure):
+        with trio.move_on_after(1):  # a process that is signalled while it exits would log a traceback
+            await channel.wait_closed()
+        raise UnavailableError(message.error, message.error_id, **message.error_values)
+    return cast(Message, message)
+
+
+def run_child(kind: type[Message], work: Callable[[Home, ChildChannel, Message], Awaitable[None]]) -> int:
+    """Run a child's work on its order, and report any failure. Return the exit code. The arguments are HOME FD."""
     home = Home(Path(sys.argv[1]))
     sock = socket.socket(fileno=int(sys.argv[2]))
     sock.set_inheritable(False)
 
-    async def serve() -> None:
-        with closing(ParentChannel(sock.dup())) as channel:
-            if (order := await channel.receive()) is not None:
+    async def serve() -> int:
+        with closing(ChildChannel(sock.dup())) as channel:
+            if order := await channel.receive(kind):
                 await work(home, channel, order)
-
-    def run() -> int:
-        trio.run(serve)
         return DONE
 
     def report(error: CommandError) -> None:
-        sock.sendall(json.dumps(error.to_json()).encode() + b"\n")
+        sock.sendall(dump_message(ChildFailure(str(error), error.code, error.error_id, dict(error.error_values))))
 
     with sock:
-        return entrypoint.run(run, report, [home.path])
+        return entrypoint.run(lambda: trio.run(serve), report, [home.path])

@@ -22,7 +22,7 @@ from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.outbox_rows import CLOSE
 from node.exits import UnavailableError
-from node.runtime.worker_frames import VerbFault
+from node.runtime.worker_frames import VerbFault, WorkerReply
 from node.runtime.worker_rpc import WorkerClient
 from node.store.damage_reports import report_damage
 
@@ -116,10 +116,10 @@ class Executor(WorkerClient):
                     was_reported = True
             await trio.sleep(FULL_S)
 
-    def _handle_response(self, answer: list[Any]) -> None:
-        if answer[1] == VerbFault.DAMAGED:
-            raise report_damage(self._folder, answer[2])
-        super()._handle_response(answer)
+    def _handle_response(self, reply: WorkerReply) -> None:
+        if reply.fault is VerbFault.DAMAGED:
+            raise report_damage(self._folder, reply.result)
+        super()._handle_response(reply)
 
     async def _request_once(self, verb: str, *arguments: Any) -> Any:
         fault, result = await self.put(verb, *arguments)

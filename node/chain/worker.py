@@ -13,7 +13,7 @@ import sys
 from functools import partial
 from pathlib import Path
 from select import select
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from node.runtime.startup import permanent_imports
 
@@ -23,7 +23,7 @@ with permanent_imports():
     from node.chain.execution.genesis import ChainSpec, ContractSet
     from node.chain.old_blocks import history_verbs
     from node.chain.pruning import ChainPruner
-    from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
+    from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
     from node.store.chainrows import open_rows
     from node.store.damage_reports import (
         CRASHED,
@@ -32,49 +32,43 @@ with permanent_imports():
         recording_crashes,
         take_crash,
     )
+    from pipeline.child_messages import READ_BYTES, dump_message, take_message
     from pipeline.programs import enter
 
 
-def answer(engine: Engine, question: list[Any]) -> list[Any]:
+def answer(engine: Engine, call: WorkerCall) -> WorkerReply:
     """Handle a request from the daemon and return the response."""
-    number, verb, *arguments = question
+    number, verb, arguments = call
     try:
-        return [number, VerbFault.NONE, engine.verbs[verb](*arguments)]
+        return WorkerReply(number, VerbFault.NONE, engine.verbs[verb](*arguments))
     except InvalidPayloadError as error:
-        return [number, VerbFault.INVALID, str(error)]
+        return WorkerReply(number, VerbFault.INVALID, str(error))
     except MISSING_STATE:
         fault = VerbFault.DAMAGED if engine.needs_kept_state(verb, arguments) else VerbFault.UNKNOWN
-        return [number, fault, "part of the account state is missing"]
+        return WorkerReply(number, fault, "part of the account state is missing")
     except KeyError as error:
-        return [number, VerbFault.UNKNOWN, str(error)]
+        return WorkerReply(number, VerbFault.UNKNOWN, str(error))
     except OSError as error:
-        return [number, VerbFault.DISK, str(error)]
+        return WorkerReply(number, VerbFault.DISK, str(error))
 
 
 def serve(connection: socket.socket, engine: Engine, pruning: ChainPruner) -> None:
     """Serve requests until the socket closes, pruning while idle."""
-    connection.sendall(frame([READY, VerbFault.NONE]))
+    connection.sendall(dump_message(READY, is_binary=True))
+    unread = bytearray()
     while True:
-        while (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
+        while not unread and (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
             pruning.work()
-        size = length_of(_receive_exactly(connection, LENGTH_BYTES) or bytes(LENGTH_BYTES))
-        data = _receive_exactly(connection, size) if size else b""
-        if not data:
+        if not (data := connection.recv(READ_BYTES)):
             return
-        connection.sendall(frame(answer(engine, read(data))))
-
-
-def _receive_exactly(connection: socket.socket, size: int) -> bytes:
-    """Read exactly `size` bytes without reading ahead. Return b"" if the socket closes."""
-    data = bytearray()
-    while len(data) < size and (part := connection.recv(size - len(data))):
-        data += part
-    return bytes(data) if len(data) == size else b""
+        unread += data
+        while call := take_message(unread, [WorkerCall], is_binary=True):
+            connection.sendall(dump_message(answer(engine, call), is_binary=True))
 
 
 def _stop_at_damage(connection: socket.socket, error: DatabaseDamagedError) -> NoReturn:
     """Tell the daemon and exit, so that no handler can turn the error into a verdict on a block."""
-    connection.sendall(frame([READY, VerbFault.DAMAGED, error.cause]))
+    connection.sendall(dump_message(WorkerReply(READY.number, VerbFault.DAMAGED, error.cause), is_binary=True))
     os._exit(0)
 
 

@@ -6,13 +6,12 @@ The restart does the rest: opening the store replays the redo log, and the chain
 damaged file stays until that has succeeded, because no other member may have its content.
 """
 
-import json
-import os
 import signal
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
+from subprocess import DEVNULL
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -36,7 +35,7 @@ from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_rep
 from node.store.rows import encode
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files, release_chain_files, replace_database
 from node.text.console import format_count, format_time
-from pipeline.child import child
+from pipeline.child_channel import connected_child
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command
 from pipeline.stores import free_bytes
@@ -178,9 +177,9 @@ class SelfRepair:
         with suppress(CommandError):  # starting the node reports it
             network = "" if (terms := joined_network(home)) is None else terms.network.hex()
         extent = "all" if is_complete else "votes"
-        status, lines = await _run_child("node.store.inspection", home.store, home.redo, network, extent)
-        if lines and status in (0, *_CRASHES):
-            self._inspection = Inspection(*json.loads(lines[-1]))
+        status, inspection = await _run_child("node.store.inspection", home.store, home.redo, network, extent)
+        if status in (0, *_CRASHES):
+            self._inspection = inspection
         if cause := CRASHED if status in _CRASHES else self._inspection.cause:
             self.damage.setdefault(home.store, cause)
         elif self._inspection.is_log_damaged and not is_complete:
@@ -367,15 +366,16 @@ def _may_have_own_records(home: Home) -> bool:
         return any(key.startswith(tables) for key, _ in redofile.read_changes(log, home.redo.stat().st_size))
 
 
-async def _run_child(module: str, *arguments: object) -> tuple[int, list[bytes]]:
-    """Run a module, and return its exit status and its lines. A large store outlasts systemd's start timeout."""
-    with os.fdopen(os.memfd_create("output"), "w+b") as output:
-        async with (
-            child(python_command(module, *arguments), stdout=output.fileno()) as running,
-            trio.open_nursery() as nursery,
-        ):
-            nursery.start_soon(extend, time.monotonic_ns)
-            status = await running.wait()
-            nursery.cancel_scope.cancel()
-        output.seek(0)
-        return status, output.readlines()
+async def _run_child(module: str, *arguments: object) -> tuple[int, Inspection]:
+    """Run a module, and return its exit status and last findings. A large store outlasts systemd's start timeout."""
+    last = Inspection()
+    async with (
+        connected_child(python_command(module, *arguments), stderr=DEVNULL) as (running, channel),
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(extend, time.monotonic_ns)
+        while inspection := await channel.receive(Inspection):
+            last = inspection
+        status = await running.wait()
+        nursery.cancel_scope.cancel()
+    return status, last

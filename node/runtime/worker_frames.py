@@ -1,21 +1,9 @@
-"""The messages between the daemon and a worker process. Each is u32 length ‖ CBOR:
+"""The messages between the daemon and a worker process. They are apart from the client, which imports trio."""
 
-    [number, verb, arguments …] ──→          ←── [number, 0, result]  or  [number, fault, message]
-
-Both ends are from the same release on the same machine, so the protocol may change between releases. This module is
-separate from the client so that a worker need not import trio.
-"""
-
-from collections.abc import Sequence
 from enum import IntEnum
-from typing import Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
-from consensus.encoding import MalformedError, decode, encode
-
-FRAME_BYTES_MAX: Final = 64 << 20
-LENGTH_BYTES: Final = 4
-READY: Final = 0
-"""The number of the unsolicited message with which a worker announces that it is ready."""
+from pipeline.child_messages import REST
 
 
 class VerbFault(IntEnum):
@@ -36,23 +24,21 @@ class VerbFault(IntEnum):
     """The worker's database is damaged."""
 
 
-def frame(value: Sequence[Any]) -> bytes:
-    """Encode a message with its length prefix."""
-    data = encode(list(value))
-    return len(data).to_bytes(LENGTH_BYTES, "big") + data
+class WorkerCall(NamedTuple):
+    """A request to a worker."""
+
+    number: int
+    verb: str
+    arguments: Annotated[tuple[Any, ...], REST]
 
 
-def length_of(head: bytes) -> int:
-    """Decode a length prefix. Raise MalformedError if it exceeds the limit."""
-    size = int.from_bytes(head, "big")
-    if size > FRAME_BYTES_MAX:
-        raise MalformedError("a message between the daemon and its worker process exceeds the size limit")
-    return size
+class WorkerReply(NamedTuple):
+    """The result of the call with this number, or a fault and its message."""
+
+    number: int
+    fault: VerbFault
+    result: Any = None
 
 
-def read(data: bytes) -> list[Any]:
-    """Decode the body of a message."""
-    message = decode(data)
-    if not isinstance(message, list) or len(message) < 2:
-        raise MalformedError("a message between the daemon and its worker process does not name an operation")
-    return message
+READY: Final = WorkerReply(0, VerbFault.NONE)
+"""The unsolicited message with which a worker announces that it is ready."""

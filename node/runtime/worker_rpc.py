@@ -4,7 +4,6 @@ Every call is safe to retry, so a crash costs only the time of the calls in prog
 """
 
 import signal
-import socket
 import sys
 from collections.abc import Sequence
 from typing import Any, Final
@@ -12,40 +11,16 @@ from typing import Any, Final
 import trio
 
 from node.exits import UnavailableError
-from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
-from pipeline.child import Child, child
+from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
+from pipeline.child import Child
+from pipeline.child_channel import CHANNEL_FD, connected_child
+from pipeline.child_messages import dump_message
 from pipeline.programs import python_command
 
 LIVES_MAX: Final = 3
 """The number of consecutive workers that may die without sending a response."""
 STOPPED_S: Final = 10.0
 """The longest time for which a worker stays suspended after SIGSTOP."""
-READ_BYTES: Final = 1 << 16
-
-
-class MessageReader:
-    """An asynchronous iterator over the messages of a stream."""
-
-    def __init__(self, stream: trio.SocketStream) -> None:
-        self._stream = stream
-        self._data = bytearray()
-
-    def __aiter__(self) -> "MessageReader":
-        return self
-
-    async def __anext__(self) -> list[Any]:
-        data = self._data
-        while len(data) < LENGTH_BYTES or len(data) < (end := LENGTH_BYTES + length_of(bytes(data[:LENGTH_BYTES]))):
-            try:
-                part = await self._stream.receive_some(READ_BYTES)
-            except trio.BrokenResourceError:
-                part = b""
-            if not part:
-                raise StopAsyncIteration
-            data += part
-        message = read(bytes(data[LENGTH_BYTES:end]))
-        del data[:end]
-        return message
 
 
 class WorkerClient:
@@ -56,11 +31,11 @@ class WorkerClient:
         self._words = words
         self._purpose = purpose
         self._remedy = remedy
-        self.greeting: Sequence[Any] = ()
+        self.greeting: object = None
         """A message that each worker receives first. Unlike its arguments, other users cannot see it."""
         self._number = 0
         self._waiting: dict[int, tuple[bytes, trio.Event]] = {}
-        self._answers: dict[int, list[Any]] = {}
+        self._answers: dict[int, WorkerReply] = {}
         self._send, self._receive = trio.open_memory_channel[bytes](float("inf"))
         self.worker: Child | None = None
         self.deaths = 0
@@ -91,7 +66,7 @@ class WorkerClient:
                     f"the process that {self._purpose} exited {LIVES_MAX} times while handling this request (status "
                     f"{status})"
                 )
-                self._handle_response([number, VerbFault.CRASHED, reason])
+                self._handle_response(WorkerReply(number, VerbFault.CRASHED, reason))
             if lives >= LIVES_MAX:
                 raise UnavailableError(
                     f"the process that {self._purpose} exited {lives} times before it was ready (status {status}): "
@@ -100,23 +75,20 @@ class WorkerClient:
 
     async def _run_worker(self) -> int:
         """Run one worker until it exits, and return its exit status."""
-        ours, theirs = socket.socketpair()
-        command = python_command(self._module, theirs.fileno(), *self._words)
+        command = python_command(self._module, CHANNEL_FD, *self._words)
         self._is_up = False
-        stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
-        async with stream, child(command, pass_fds=(theirs.fileno(),), stderr=sys.stderr.fileno()) as running:
-            theirs.close()
+        async with connected_child(command, is_binary=True, stderr=sys.stderr.fileno()) as (running, channel):
             self.worker = running
             self._send, self._receive = trio.open_memory_channel[bytes](float("inf"))
             if self.greeting:
-                self._send.send_nowait(frame(self.greeting))
+                self._send.send_nowait(dump_message(self.greeting, is_binary=True))
             for data, _ in self._waiting.values():
                 self._send.send_nowait(data)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._write, stream, self._receive)
+                nursery.start_soon(self._write, channel.stream, self._receive)
                 nursery.start_soon(self._wake, running)
-                async for answer in MessageReader(stream):
-                    self._handle_response(answer)
+                while reply := await channel.receive(WorkerReply):
+                    self._handle_response(reply)
                 nursery.cancel_scope.cancel()
             with trio.move_on_after(1):
                 return await running.wait()
@@ -135,18 +107,18 @@ class WorkerClient:
         except trio.BrokenResourceError:
             return  # the worker died, which the reader also detects
 
-    def _handle_response(self, answer: list[Any]) -> None:
-        self._is_up |= answer[0] == READY
-        waiting = self._waiting.pop(answer[0], None)
+    def _handle_response(self, reply: WorkerReply) -> None:
+        self._is_up |= reply.number == READY.number
+        waiting = self._waiting.pop(reply.number, None)
         if waiting is not None:
-            self._answers[answer[0]] = answer
+            self._answers[reply.number] = reply
             waiting[1].set()
 
     async def put(self, verb: str, *arguments: Any) -> tuple[VerbFault, Any]:
         """Call the worker, retrying if it dies. Return `VerbFault.NONE` and the result, or a fault and its message."""
         self._number += 1
         number = self._number
-        data = frame([self._number, verb, *arguments])
+        data = dump_message(WorkerCall(number, verb, arguments), is_binary=True)
         answered = trio.Event()
         self._waiting[number] = data, answered
         self._send.send_nowait(data)
@@ -155,4 +127,4 @@ class WorkerClient:
         finally:
             self._waiting.pop(number, None)
         _, fault, result = self._answers.pop(number)
-        return VerbFault(fault), result
+        return fault, result

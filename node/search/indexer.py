@@ -5,7 +5,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -34,12 +34,13 @@ from node.store.reading import has_store
 from node.text.console import clock
 from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
-from pipeline.child import Child, child
+from pipeline.child import Child
+from pipeline.child_channel import connected_child
+from pipeline.child_messages import ScreenText, exit_failure
 from pipeline.programs import enter, python_command
 from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
-from pipeline.video.clips import failure_reason
 from pipeline.video.fmp4 import MalformedVideoError
 
 PART_CHARACTERS: Final = 64_000
@@ -77,42 +78,23 @@ async def read_screen(
     on_text: Callable[[int, str], None],
 ) -> None:
     """Call `on_text` with the time and the new text of each frame that is examined. Raises ScreenReadingError."""
-    with ExitStack() as stack:
-        video, feed = _pipe(stack)
-        results, output = _pipe(stack)
-        messages = stack.enter_context(open(os.memfd_create("messages"), "w+b"))
-        program = python_command("pipeline.video.screen_text")
-        arguments = [str(video.fileno()), str(start_ms), "+".join(languages.split())]
+    video, feed = map(trio.lowlevel.FdStream, os.pipe())
+    with closing(video), closing(feed), os.fdopen(os.memfd_create("messages"), "w+b") as messages:
+        program = python_command("pipeline.video.screen_text", video.fileno(), start_ms, "+".join(languages.split()))
+        command = ["env", "OMP_THREAD_LIMIT=1", "OPENBLAS_NUM_THREADS=1", *program]
         os.set_blocking(video.fileno(), True)
-        os.set_blocking(output.fileno(), True)
-        async with child(
-            ["env", "OMP_THREAD_LIMIT=1", "OPENBLAS_NUM_THREADS=1", *program, *arguments],
-            stdout=output.fileno(),
-            stderr=messages.fileno(),
-            pass_fds=(video.fileno(),),
-        ) as running:
+        async with connected_child(command, stderr=messages.fileno(), pass_fds=(video.fileno(),)) as (running, channel):
             video.close()
-            output.close()
             async with bare_nursery() as nursery:
                 nursery.start_soon(_feed, mp4, feed)
                 nursery.start_soon(_throttle, running, cpu_share)
-                rest = b""
-                async for data in results:
-                    *lines, rest = (rest + data).split(b"\n")
-                    for line in lines:
-                        on_text(*json.loads(line))
+                while reading := await channel.receive(ScreenText):
+                    on_text(*reading)
                 status = await running.wait()
                 nursery.cancel_scope.cancel()
         if status:
             messages.seek(0)
-            raise ScreenReadingError(failure_reason(messages.read(), status))
-
-
-def _pipe(stack: ExitStack) -> tuple[trio.lowlevel.FdStream, trio.lowlevel.FdStream]:
-    readable, writable = map(trio.lowlevel.FdStream, os.pipe())
-    stack.callback(readable.close)
-    stack.callback(writable.close)
-    return readable, writable
+            raise ScreenReadingError(exit_failure(status, messages.read(), "the decoder").error)
 
 
 async def _feed(mp4: Iterable[bytes], feed: trio.lowlevel.FdStream) -> None:

@@ -2,11 +2,10 @@
 
     python -P -m node.store.inspection STORE REDO NETWORK all|votes
 
-It prints an `Inspection` as a line of JSON after each step. LMDB has no checksums, so the rows are compared with the
-redo log, and the blocks with their IDs. The store may be in use meanwhile.
+It sends an `Inspection` on stdout after each step. LMDB has no checksums, so the rows are compared with the redo log,
+and the blocks with their IDs. The store may be in use meanwhile.
 """
 
-import json
 import os
 import sys
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from node.store import redofile
 from node.store.damage_reports import CORRUPTION
 from node.store.integrity import REDO, REDO_ID_BYTES, REDO_MAGIC, is_consistent, is_truncated
 from node.store.rows import decode, encode, row_key
+from pipeline.child_messages import send_message
 from pipeline.programs import enter
 
 
@@ -128,14 +128,9 @@ def main(store: str, redo: str, network: str, extent: str) -> None:
     result = Inspection()
     try:
         for result in _inspect(Path(store), Path(redo), Network(bytes.fromhex(network)), is_complete=extent == "all"):
-            _print(result)
+            send_message(sys.stdout.buffer, result)
     except CORRUPTION as error:
-        _print(result._replace(cause=str(error)))
-
-
-def _print(result: Inspection) -> None:
-    sys.stdout.write(json.dumps(result) + "\n")
-    sys.stdout.flush()
+        send_message(sys.stdout.buffer, result._replace(cause=str(error)))
 
 
 if __name__ == "__main__":

@@ -24,14 +24,14 @@ with permanent_imports():
     from consensus.ids import Address, Digest, Millis
     from node.exits import UnavailableError
     from node.net.endpoints import parse_endpoint
-    from node.runtime.worker_frames import READY, VerbFault, frame
-    from node.runtime.worker_rpc import MessageReader
+    from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
     from node.tron.nodes.client import open_node
     from node.tron.nodes.quorum import BroadcastRefusedError, TronNodes
     from node.tron.nodes.scan_progress import ScanProgress
     from node.tron.responses import OutOfTimeError, SimulationResult
     from node.tron.transactions import SignedTransaction
-    from node.tron.worker_client import DIRECTLY, REFUSED
+    from node.tron.worker_client import DIRECTLY, REFUSED, TronGreeting
+    from pipeline.child_channel import ChildChannel
     from pipeline.programs import enter
 
 Verb = Callable[..., Awaitable[Any]]
@@ -66,52 +66,37 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
     }
 
 
-async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
-    """Handle one request from the parent and return the response."""
-    number, verb, *arguments = question
+async def _answer(channel: ChildChannel, known: Mapping[str, Verb], call: WorkerCall) -> None:
     try:
-        return [number, VerbFault.NONE, await known[verb](*arguments)]
+        reply = WorkerReply(call.number, VerbFault.NONE, await known[call.verb](*call.arguments))
     except BroadcastRefusedError as error:
-        return [number, REFUSED, str(error)]
+        reply = WorkerReply(call.number, REFUSED, str(error))
     except UnavailableError as error:
-        return [number, VerbFault.UNAVAILABLE, str(error)]
+        reply = WorkerReply(call.number, VerbFault.UNAVAILABLE, str(error))
+    await channel.send(reply)
 
 
-async def serve(stream: trio.SocketStream, socks: str) -> None:
-    """Handle requests concurrently until the parent closes the stream."""
+async def serve(connection: socket.socket, socks: str) -> None:
+    """Handle requests concurrently until the parent closes the connection."""
     through = None if socks == DIRECTLY else parse_endpoint(socks)
-    async with AsyncExitStack() as stack, stream:
-        messages = MessageReader(stream)
-        if (greeting := await anext(messages, None)) is None:
+    channel = ChildChannel(connection, is_binary=True)
+    async with AsyncExitStack() as stack, channel.stream:
+        if (greeting := await channel.receive(TronGreeting)) is None:
             return
-        entries, *paths = greeting
-        directory, scans = (Path(os.fsdecode(path)) if path else None for path in paths)
-        nodes = [await stack.enter_async_context(open_node(entry, through, directory)) for entry in entries]
+        directory, scans = (Path(os.fsdecode(path)) if path else None for path in (greeting.directory, greeting.scans))
+        nodes = [await stack.enter_async_context(open_node(entry, through, directory)) for entry in greeting.endpoints]
         known = verbs(TronNodes(nodes, ScanProgress(scans)))
-        sending = trio.Lock()
-
-        async def one(question: list[Any]) -> None:
-            data = frame(await answer(known, question))
-            async with sending:
-                await stream.send_all(data)
-
-        await stream.send_all(frame([READY, VerbFault.NONE]))
+        await channel.send(READY)
         async with trio.open_nursery() as nursery:
-            async for question in messages:
-                nursery.start_soon(one, question)
+            while call := await channel.receive(WorkerCall):
+                nursery.start_soon(_answer, channel, known, call)
             nursery.cancel_scope.cancel()
 
 
 def main(fd: str, socks: str) -> None:
     """Serve on an inherited socket."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
-    with socket.socket(fileno=int(fd)) as connection:
-        connection.setblocking(False)
-
-        async def run() -> None:
-            await serve(trio.SocketStream(trio.socket.from_stdlib_socket(connection)), socks)
-
-        trio.run(run)
+    trio.run(serve, socket.socket(fileno=int(fd)), socks)
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -19,7 +19,7 @@ from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError, UsageError
 from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import run_concurrently
-from node.runtime.worker_frames import VerbFault
+from node.runtime.worker_frames import VerbFault, WorkerReply
 from node.runtime.worker_rpc import WorkerClient
 from node.tron.node_settings import is_loopback, parse_nodes
 from node.tron.nodes.quorum import BroadcastRefusedError
@@ -45,6 +45,14 @@ REFUSED: Final = VerbFault.UNKNOWN
 """Marks a refused broadcast. INVALID would not do: it also reports a crash, after which nothing is known."""
 
 
+class TronGreeting(NamedTuple):
+    """The worker's first message, with the arguments of `Tron`. An empty path stands for none."""
+
+    endpoints: tuple[str, ...]
+    directory: bytes
+    scans: bytes
+
+
 class Tron(WorkerClient):
     """Queries TRON; every method can raise UnavailableError. The worker starts with the first request.
 
@@ -63,7 +71,7 @@ class Tron(WorkerClient):
     ) -> None:
         words = [DIRECTLY if socks is None else format_endpoint(socks)]
         super().__init__("node.tron.worker", words, "talks to TRON", "see the log")
-        self.greeting = [list(endpoints), os.fsencode(directory or ""), os.fsencode(scans or "")]
+        self.greeting = TronGreeting(tuple(endpoints), os.fsencode(directory or ""), os.fsencode(scans or ""))
         self.endpoints = tuple(endpoints)
         self._expected = genesis
         self._genesis = genesis
@@ -83,7 +91,7 @@ class Tron(WorkerClient):
             await super().run()
         except UnavailableError as error:
             for number in tuple(self._waiting):
-                self._handle_response([number, VerbFault.UNAVAILABLE, str(error)])
+                self._handle_response(WorkerReply(number, VerbFault.UNAVAILABLE, str(error)))
             raise
         finally:
             self._genesis = self._expected  # the next worker has to learn it again

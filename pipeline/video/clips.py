@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from pipeline.child_messages import exit_failure
 from pipeline.programs import python_command
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
@@ -83,15 +84,10 @@ def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
     samples.move(-skipped)
 
 
-def failure_reason(stderr: bytes, status: int) -> str:
-    """Return the last message of a child process that has failed."""
-    return stderr.decode(errors="replace").strip().rpartition("\n")[2] or f"the decoder ended with status {status}"
-
-
 def _reencode(mp4: bytes, start: int, end: int, *, blank: bool) -> bytes:
     command = python_command("pipeline.video.reencode", start, end, *["--blank"] * blank)
     done = subprocess.run(command, input=mp4, capture_output=True, check=False)
     if done.returncode:
-        reason = failure_reason(done.stderr, done.returncode)
+        reason = exit_failure(done.returncode, done.stderr, "the decoder").error
         raise MalformedVideoError(f"the frames at the start of the clip cannot be decoded ({reason})")
     return done.stdout

@@ -2,12 +2,10 @@
 
     python -P -m pipeline.video.screen_text FD START_MS LANGUAGES
 
-It reads an MP4 from the pipe FD. For each frame from START_MS on that it examines, it writes a line of JSON to stdout:
-the frame's time in ms, and the text that is new in it. Like pipeline.video.reencode, it is a process of its own and
-uses only pipes.
+It reads an MP4 from the pipe FD. For each frame from START_MS on that it examines, it sends a `ScreenText` on stdout.
+Like pipeline.video.reencode, it is a process of its own and writes no files.
 """
 
-import json
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import chain, pairwise
@@ -16,6 +14,7 @@ from typing import Any, Final
 import av
 from av.video.reformatter import VideoReformatter
 
+from pipeline.child_messages import ScreenText, send_message
 from pipeline.programs import enter
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.reencode import TimedFrame
@@ -46,7 +45,7 @@ class _ScreenReader:
         self._scaler = VideoReformatter()
         self._seen_ms = dict[str, int]()
 
-    def read(self, frames: Iterable[TimedFrame], start: int) -> Iterator[tuple[int, str]]:
+    def read(self, frames: Iterable[TimedFrame], start: int) -> Iterator[ScreenText]:
         """Yield the time and the new text of the frames that are due, and of the last one."""
         due = start
         for current, following in pairwise(chain(frames, [None])):
@@ -55,7 +54,7 @@ class _ScreenReader:
             if following is None or following[0] > due:
                 text, width = self._examine(frame.to_ndarray(format="gray"), ms)
                 is_reported = start and ms <= start  # by the run that this one resumes
-                yield ms, "" if is_reported else text
+                yield ScreenText(ms, "" if is_reported else text)
                 due = max(due, ms) + min(INTERVAL_MAX_MS, INTERVAL_MS + round(width * _MS_PER_PIXEL))
 
     def _examine(self, grey: Any, ms: int) -> tuple[str, int]:
@@ -114,8 +113,7 @@ def main(fd: str, start: str, languages: str) -> None:
         reader = _ScreenReader(languages)
         with av.open(f"pipe:{fd}", format="mp4") as source:
             for reading in reader.read(_decode(source, int(start)), int(start)):
-                sys.stdout.write(f"{json.dumps(reading)}\n")
-                sys.stdout.flush()
+                send_message(sys.stdout.buffer, reading)
     except av.FFmpegError as problem:
         sys.exit(f"its frames cannot be decoded ({problem.strerror})")
     except (MalformedVideoError, TesseractError) as problem:

@@ -6,7 +6,6 @@ An MP4's index precedes its frames and states their sizes, so all frames are enc
 """
 
 import copy
-import json
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -14,8 +13,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from pipeline.child_messages import exit_failure, take_message
 from pipeline.programs import python_command
-from pipeline.video.clips import REORDER_MS, failure_reason, starts_in_gap
+from pipeline.video.clips import REORDER_MS, starts_in_gap
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import Samples, read
 from pipeline.video.spool import Spool
@@ -42,7 +42,7 @@ class TileReport:
     frames_with_tiles: int = 0
     coarse_frames: int = 0
     """The frames with tiles whose video is so coarse that different text may pass the comparison."""
-    disagreements: Sequence[Disagreement] = ()
+    disagreements: tuple[Disagreement, ...] = ()
     unlisted: int = 0
     """The number of further disagreements."""
 
@@ -84,9 +84,7 @@ class SharpExport:
         source.keep(samples.key_before(since - _LEAD_MS), end)
         source.lengthen(end)  # FFmpeg drops reordered frames that are shown after the track's end
         arguments = [str(source.time_of(0)), str(since), str(until), *["--blank"] * starts_in_gap(samples, since, gaps)]
-        report = json.loads(self._encode(arguments, mux(source), sum(source.sizes)))
-        listed = [Disagreement(*fields) for fields in report.pop("disagreements")]
-        self.report = TileReport(disagreements=listed, **report)
+        self.report = self._encode(arguments, mux(source), sum(source.sizes))
         converted = read(self.parts(), {})
         if not converted.sizes:
             raise MalformedVideoError("none of its frames can be decoded")
@@ -94,7 +92,7 @@ class SharpExport:
         converted.lengthen(until)
         return converted
 
-    def _encode(self, arguments: Sequence[str], mp4: Iterable[bytes], total: int) -> bytes:
+    def _encode(self, arguments: Sequence[str], mp4: Iterable[bytes], total: int) -> TileReport:
         """Pass an MP4 through the child process into the spool, and return the child's report."""
         command = python_command("pipeline.video.sharp_encoder", *arguments)
         pipe = subprocess.PIPE
@@ -113,9 +111,10 @@ class SharpExport:
                 child.kill()
                 raise
             messages = child.stderr.read()
-        if child.returncode:
-            raise MalformedVideoError(failure_reason(messages, child.returncode))
-        return messages.splitlines()[-1]
+        last_line = bytearray().join(messages.splitlines(keepends=True)[-1:])  # libraries may have written before it
+        if child.returncode or not (report := take_message(last_line, [TileReport])):
+            raise MalformedVideoError(exit_failure(child.returncode, messages, "the decoder").error)
+        return report
 
     def _store(self, child: "subprocess.Popen[bytes]") -> None:
         assert child.stdout is not None

@@ -3,18 +3,16 @@
     python -P -m pipeline.video.sharp_encoder BEGINS_MS START_MS END_MS [--blank]
 
 It reads an MP4 whose first frame is at BEGINS_MS from stdin, writes the frames from START_MS to END_MS to stdout as
-fragmented MP4, and ends with a report in JSON on stderr. Like pipeline.video.reencode, it is a process of its own.
+fragmented MP4, and ends with a `TileReport` on stderr. Like pipeline.video.reencode, it is a process of its own.
 
 The recorder makes a tile and the video under it from the same pixels. Once the tile's colour is subsampled like the
 video's, only the encoder's quantisation separates them.
 """
 
 import argparse
-import json
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +22,7 @@ from av.sidedata.sidedata import SideDataContainer
 from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
 
+from pipeline.child_messages import send_message
 from pipeline.programs import enter
 from pipeline.video import boxes
 from pipeline.video.fmp4 import MalformedVideoError
@@ -184,7 +183,7 @@ class _Comparison:
 
     def report(self) -> TileReport:
         """Return the result so far."""
-        return TileReport(self._frames, self._coarse, self._listed, self._count - len(self._listed))
+        return TileReport(self._frames, self._coarse, tuple(self._listed), self._count - len(self._listed))
 
 
 def _decode(source: Any, begins: int) -> Iterator[_Decoded]:
@@ -248,7 +247,7 @@ def main() -> None:
         sys.exit(f"its frames cannot be decoded ({problem.strerror})")
     except MalformedVideoError as problem:
         sys.exit(str(problem))
-    json.dump(asdict(comparison.report()), sys.stderr)
+    send_message(sys.stderr.buffer, comparison.report())
 
 
 if __name__ == "__main__":

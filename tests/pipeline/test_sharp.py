@@ -47,7 +47,7 @@ def test_sharp_video_keeps_sound_chapters_times_and_sizes(tmp_path):
     shown = pictures(file, WIDTH, HEIGHT)
     assert psnr(shown[len(small.fragments) - 1], CARD) >= LEGIBLE_DB
     assert psnr(shown[-1], OTHER) >= LEGIBLE_DB
-    assert (report.frames_with_tiles > 0, report.disagreements, report.coarse_frames) == (True, [], 0)
+    assert (report.frames_with_tiles > 0, report.disagreements, report.coarse_frames) == (True, (), 0)
 
 
 @pytest.fixture(scope="module")
@@ -100,7 +100,7 @@ def test_ordinary_clip_contains_only_tiles_of_its_span(story, since):
 def test_recording_without_tiles_keeps_its_frames(encoder, span, tmp_path):
     file, report = sharpen(tmp_path, since_opening(numbered(2, OLD_ENCODERS[encoder]), 700), span)
     assert numbers(file) == list(range(5, 15) if span else range(20))
-    assert report == TileReport(disagreements=[])
+    assert report == TileReport()
 
 
 def with_the_same_luma():
@@ -144,7 +144,7 @@ def test_honest_recording_has_no_disagreements(name, tmp_path):
         cast.show(page[top : top + 125, : WIDTH - 3], 600)
         cast.step(key=top == 70)
     _, report = sharpen(tmp_path, cast.mp4())
-    assert (report.frames_with_tiles > 5, report.disagreements) == (True, [])
+    assert (report.frames_with_tiles > 5, report.disagreements) == (True, ())
     assert (report.coarse_frames > 0) == (name in {"coarsest", "rate control"})
 
 

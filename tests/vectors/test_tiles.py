@@ -28,7 +28,7 @@ def test_stored_updates_of_every_kind_give_the_stored_layers() -> None:
 @pytest.mark.component
 def test_stored_recording_becomes_a_sharp_video(tmp_path: Path) -> None:
     file, report = sharpen(tmp_path, VIDEO)
-    assert report.disagreements == []
+    assert report.disagreements == ()
     assert (
         psnr(pictures(file, WIDTH, HEIGHT)[-1, :, 32:], as_bgra(text_card())[15 : 15 + HEIGHT, 32:WIDTH]) >= LEGIBLE_DB
     )

@@ -1,11 +1,9 @@
 """Finds, restarts and ends the running desktops, whether or not a listener runs.
 
-Each desktop's process listens on a socket in HOME/access.local. It describes the desktop to whoever connects, ends it
-on `{"end": ""}`, and closes the connection once its programs have gone. Desktops outlive updates, so later releases
-must understand this exchange.
+Each desktop's process listens on a socket in HOME/access.local. It sends a `DesktopDescription` to whoever connects,
+and obeys `EndDesktop`. Desktops outlive updates, so later releases must understand this exchange.
 """
 
-import json
 import os
 import signal
 import socket
@@ -14,12 +12,14 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from node.access.calls import apply_changes
+from node.access.children import DesktopDescription, EndDesktop
 from node.access.devices import load_record
 from node.control.client import NoDaemonError, ask, peer_pid, short_socket_path
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.virtual_desktops.processes import end_marked
+from pipeline.child_messages import dump_message, take_message
 
 ENDING_S: Final = 20.0
 """How long a desktop gets to end its programs before it is killed."""
@@ -71,9 +71,11 @@ def end_desktop(home: Home, device: str, *, unless_attended: bool = False) -> bo
     if (sock := connect_desktop(home, device)) is not None:
         with sock, sock.makefile("rb") as replies, suppress(ConnectionError):
             try:
-                if unless_attended and "attended" in json.loads(replies.readline() or "{}"):
-                    return True
-                sock.sendall(b'{"end": ""}\n')
+                if unless_attended:
+                    description = take_message(bytearray(replies.readline()), [DesktopDescription])
+                    if description and description.attended:
+                        return True
+                sock.sendall(dump_message(EndDesktop()))
                 replies.read()
             except TimeoutError:
                 if pid := peer_pid(sock):  # 0 stands for a process in another PID namespace

@@ -22,8 +22,7 @@ from node.runtime.startup import permanent_imports
 with permanent_imports():
     import trio
 
-    from consensus.records import unpack
-    from node.access.children import Fields, ParentChannel, run_child
+    from node.access.children import DesktopDescription, DesktopOrder, run_child
     from node.access.desktops.accounts import login_refusal, run_in_login
     from node.access.desktops.failed_start import keep_session
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
@@ -44,6 +43,7 @@ with permanent_imports():
     from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display
     from node.virtual_desktops.restarts import RunSession, run_once
     from node.virtual_desktops.workspace.root_window import paint
+    from pipeline.child_channel import ChildChannel
     from pipeline.clock import wall_ms
     from pipeline.programs import enter
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
@@ -53,10 +53,9 @@ _OVERFULL_NOTICE: Final = "Your programs were closed for exceeding the storage l
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
 
 
-async def _keep(home: Home, channel: ParentChannel, order: Fields) -> None:
-    desktop = unpack(DeviceDesktop, bytes.fromhex(order["desktop"]))
-    check_programs(desktop)
-    check_account(desktop)
+async def _keep(home: Home, channel: ChildChannel, order: DesktopOrder) -> None:
+    check_programs(order.desktop)
+    check_account(order.desktop)
     # The display's cookie file would otherwise include the cookies of the owner's own displays.
     set_variables(dict.fromkeys((*SESSION_VARIABLES, *_OF_THE_LISTENER)) | {"XAUTHORITY": os.devnull})
     lifetime = DesktopLifetime(home, order)
@@ -65,36 +64,33 @@ async def _keep(home: Home, channel: ParentChannel, order: Fields) -> None:
             async with lifetime.listening(), bare_nursery() as nursery:
                 nursery.start_soon(_end_on_signal, signals, lifetime)
                 with runtime_directory(), owning_descendants():
-                    await _show(home, channel, order, desktop, lifetime)
+                    await _show(home, channel, order, lifetime)
                 nursery.cancel_scope.cancel()
     except NoDisplayError as error:
         raise UnavailableError(str(error)) from error
 
 
-async def _show(
-    home: Home, channel: ParentChannel, order: Fields, desktop: DeviceDesktop, lifetime: DesktopLifetime
-) -> None:
+async def _show(home: Home, channel: ChildChannel, order: DesktopOrder, lifetime: DesktopLifetime) -> None:
     """Run the display and its session until the desktop must end."""
     async with resizable_display(*FRESH_SIZE, lambda _warning: None) as resizer, bare_nursery() as nursery:
-        display = resizer.display
+        display, desktop = resizer.display, order.desktop
         await trio.to_thread.run_sync(paint, display)
         nursery.start_soon(_end_with_display, display, lifetime)
         run = await _session(home, order, desktop, display)
-        variables = {"DISPLAY": display, "XAUTHORITY": authority()}
-        if "trial" in order:
+        cookies, application, failing = authority(), "", ""
+        if order.trial:
             status, output = await run_once(run)
             if status:
                 raise UnavailableError(" / ".join(output) or f"its session has ended with status {status}")
         elif desktop.application:
-            variables["application"] = await nursery.start(offer_runs, run)
+            application = await nursery.start(offer_runs, run)
         else:
             default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
-            mark = Path(tempfile.gettempdir()) / "lucid-failing"
-            variables["failing"] = str(mark)
-            nursery.start_soon(keep_session, home, order["device"], display, run, default, mark)
+            failing = os.path.join(tempfile.gettempdir(), "lucid-failing")
+            nursery.start_soon(keep_session, home, order.device, display, run, default, Path(failing))
             if not desktop.session:
                 nursery.start_soon(virtual_desktop.maximise_terminal, display)
-        await lifetime.serve(channel, variables | {"since": str(wall_ms()), "kind": order.get("kind", "")})
+        await lifetime.serve(channel, DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing))
         nursery.cancel_scope.cancel()
 
 
@@ -115,9 +111,9 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
     lifetime.end()
 
 
-async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: str) -> RunSession:
+async def _session(home: Home, order: DesktopOrder, desktop: DeviceDesktop, display: str) -> RunSession:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
-    if "trial" in order:
+    if order.trial:
         session = trial_session(desktop)
     elif desktop.application:
         session = application_session(desktop.application, is_marked=desktop.is_sandboxed)
@@ -127,8 +123,8 @@ async def _session(home: Home, order: Fields, desktop: DeviceDesktop, display: s
         return partial(_run_as, account, display, session)
     if not desktop.is_sandboxed:
         return partial(run_supervised, ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *session])
-    device = None if "trial" in order else order["device"]
-    sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order["hidden"])
+    device = None if order.trial else order.device
+    sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order.hidden)
     run = partial(run_supervised, [*sandbox, *session])
     if device is None:
         return run
@@ -185,4 +181,4 @@ async def _run_as(account: str, display: str, session: list[str], output: int) -
 
 
 if __name__ == "__main__":
-    enter(run_child, _keep)
+    enter(run_child, DesktopOrder, _keep)

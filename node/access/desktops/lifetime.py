@@ -5,13 +5,15 @@ import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import replace
 from math import inf
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from node.access.children import Fields, ParentChannel
+from consensus.encoding import MalformedError
+from node.access.children import DesktopDescription, DesktopOrder, EndDesktop
 from node.access.desktops.control import desktop_socket, is_withdrawn
 from node.access.devices import AccessDevice, DeviceState, device_state, load_record
 from node.appliance.service import BOOTED
@@ -21,6 +23,7 @@ from node.files.file_lock import file_lock
 from node.home.data_directory import Home, set_variables, unit_runtime_directory
 from node.net.nursery import bare_nursery
 from node.virtual_desktops.processes import DESKTOP_MARK, reap_orphans
+from pipeline.child_channel import ChildChannel
 from pipeline.clock import wall_ms
 
 CHECK_S: Final = 2.0
@@ -48,17 +51,14 @@ def runtime_directory() -> Iterator[None]:
 
 
 class DesktopLifetime:
-    """The connections to one desktop, and the conditions under which it ends.
+    """The connections to one desktop, and the conditions under which it ends."""
 
-    An order with `shared` gets a socket. One with `lasting` also outlives the connection on which it came.
-    """
-
-    def __init__(self, home: Home, order: Fields) -> None:
+    def __init__(self, home: Home, order: DesktopOrder) -> None:
         self._home = home
         self._order = order
-        self._path = desktop_socket(home, order["device"])
+        self._path = desktop_socket(home, order.device)
         self._device: AccessDevice | None = None
-        self._channels = set[ParentChannel]()
+        self._channels = set[ChildChannel]()
         self._has_ended = trio.Event()
         self._socket = trio.socket.socket(socket.AF_UNIX)
 
@@ -66,7 +66,7 @@ class DesktopLifetime:
     async def listening(self) -> AsyncIterator[None]:
         """Hold the socket during the block. Its connections close afterwards, which tells that all has ended."""
         with self._socket:
-            if "shared" not in self._order:
+            if not self._order.shared:
                 yield
                 return
             with short_socket_path(self._path) as name:
@@ -80,11 +80,11 @@ class DesktopLifetime:
                 for channel in self._channels:
                     channel.close()
 
-    async def serve(self, parent: ParentChannel, description: Fields) -> None:
+    async def serve(self, parent: ChildChannel, description: DesktopDescription) -> None:
         """Describe the desktop to the parent and to later listeners, and return when it must end."""
         async with bare_nursery() as nursery:
             nursery.start_soon(self._serve_parent, parent, description)
-            if "shared" in self._order:
+            if self._order.shared:
                 nursery.start_soon(self._accept, nursery, description)
                 nursery.start_soon(self._watch_device)
             await self._has_ended.wait()
@@ -94,23 +94,23 @@ class DesktopLifetime:
         """End the desktop."""
         self._has_ended.set()
 
-    async def _serve_parent(self, parent: ParentChannel, description: Fields) -> None:
+    async def _serve_parent(self, parent: ChildChannel, description: DesktopDescription) -> None:
         await self._serve_channel(parent, description)
-        if "lasting" not in self._order:
+        if not self._order.lasting:
             self.end()
 
-    async def _accept(self, nursery: trio.Nursery, description: Fields) -> None:
+    async def _accept(self, nursery: trio.Nursery, description: DesktopDescription) -> None:
         while True:
             connection, _ = await self._socket.accept()
-            channel = ParentChannel(socket.socket(fileno=connection.detach()))
+            channel = ChildChannel(socket.socket(fileno=connection.detach()))
             nursery.start_soon(self._serve_channel, channel, description)
 
-    async def _serve_channel(self, channel: ParentChannel, description: Fields) -> None:
-        others = {"attended": ""} if self._channels else {}
+    async def _serve_channel(self, channel: ChildChannel, description: DesktopDescription) -> None:
+        description = replace(description, attended=bool(self._channels))
         self._channels.add(channel)
-        await channel.send(**description, **others)
-        while (message := await channel.receive()) is not None:
-            if "end" in message:
+        await channel.send(description)
+        with suppress(MalformedError):  # the desktop holds open work, so only the connection ends
+            while await channel.receive(EndDesktop):
                 self.end()
         self._channels.remove(channel)
         channel.close()
@@ -132,9 +132,9 @@ class DesktopLifetime:
         # The listener reports a damaged device list. That costs no open work, and the last known expiry applies.
         with suppress(CommandError, OSError):
             record = load_record(self._home)
-            self._device = record.get(self._order["device"]) if record else None
+            self._device = record.get(self._order.device) if record else None
             if self._device is None:
                 return False
-        if is_withdrawn(self._home, self._order["device"]):
+        if is_withdrawn(self._home, self._order.device):
             return False
         return self._device is None or device_state(self._home, self._device, wall_ms()) is DeviceState.ACTIVE

@@ -44,7 +44,7 @@ async def _try_desktop(home: Home, device: AccessDevice) -> str:
         with trio.move_on_after(TRIAL_S):
             async with (
                 bare_nursery() as nursery,
-                VirtualDesktops(home, nursery).temporary(device.id, device.desktop, trial=""),
+                VirtualDesktops(home, nursery).temporary(device.id, device.desktop, is_trial=True),
             ):
                 return ""
     except CommandError as error:

@@ -1,10 +1,4 @@
-"""The process of one visit: it shares a desktop with one device, as an ordinary recorded session.
-
-It sends `{"session": …}` once the session's opening is stored and the device may come in, and ends the session when it
-receives `{"stop": REASON}`. It sends `{"ended": REASON}` when the guest can no longer return, and the first message
-again once the session is sealed. `{"waiting": GUEST}` says that the guest waits for the owner's admission, and
-`{"admitted": ""}` that the guest is in. `{"idle": SECONDS}` gives it a new idle limit, or none with 0.
-"""
+"""The process of one visit: it shares a desktop with one device, as an ordinary recorded session."""
 
 import getpass
 import signal
@@ -19,8 +13,16 @@ with permanent_imports():
     import trio
 
     from consensus.ids import NodeId, SessionId
-    from consensus.records import unpack
-    from node.access.children import Fields, ParentChannel, run_child
+    from node.access.children import (
+        GuestAdmitted,
+        GuestWaiting,
+        IdleLimit,
+        StopVisit,
+        VisitEnded,
+        VisitOrder,
+        VisitSession,
+        run_child,
+    )
     from node.access.desktops.accounts import transfer_directory
     from node.access.desktops.login_desktop import SESSION_VARIABLES
     from node.access.desktops.sandbox import desktop_files
@@ -53,6 +55,7 @@ with permanent_imports():
     from node.virtual_desktops.application.supervision import SoleApplication
     from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
     from node.wallet.child_keys import receive_keys
+    from pipeline.child_channel import ChildChannel
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights
     from pipeline.stores import NoSpaceError
@@ -61,16 +64,16 @@ _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NO
 
 
 class _VisitObserver(ShareObserver):
-    def __init__(self, home: Home, channel: ParentChannel, device: AccessDevice, order: Fields, rescue: str) -> None:
+    def __init__(self, home: Home, channel: ChildChannel, order: VisitOrder, rescue: str) -> None:
         self._home = home
         self._actor = f"user:{getpass.getuser()}"
         self._channel = channel
-        self._device = device
+        self._device = order.device
         self._order = order
-        self._locker = order.get("locker", "")
+        self._locker = order.locker
         self._rescue = rescue
         self._has_application_failed = False
-        self._idle_s = device.idle_s
+        self._idle_s = order.device.idle_s
         self._idle_watch = trio.CancelScope()
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
@@ -100,27 +103,31 @@ class _VisitObserver(ShareObserver):
         self._commands = commands
         await self._opened.wait()
         desktop = commands.desktop
-        for notice in _notices(self._home, self._device, self._order, self._rescue):
+        for notice in _notices(self._home, self._order, self._rescue):
             desktop.say(notice)
-        await self._channel.send(session=desktop.opening.session.hex(), rescue=self._rescue)
+        await self._channel.send(VisitSession(desktop.opening.session.hex(), self._rescue))
         async with bare_nursery() as nursery:
             nursery.start_soon(self._report_waiting, desktop)
             nursery.start_soon(self._report_admission, desktop)
             nursery.start_soon(self._limit_idling, desktop)
             why = await wait_for_ending(desktop, is_rescue=bool(self._rescue))
             nursery.cancel_scope.cancel()
-        await self._channel.send(ended=why)
+        await self._report(VisitEnded(why))
         await self._end(why)
+
+    async def _report(self, event: VisitEnded | GuestWaiting | GuestAdmitted) -> None:
+        if self._order.rescue is not None:  # a 0.4.0 listener sends none, and fails on any message but the session
+            await self._channel.send(event)
 
     async def _report_waiting(self, desktop: SharedDesktop) -> None:
         while not (waiting := desktop.guest_list.waiting):
             await desktop.wait_changed()
-        await self._channel.send(waiting=waiting[0].node.hex())
+        await self._report(GuestWaiting(waiting[0].node.hex()))
 
     async def _report_admission(self, desktop: SharedDesktop) -> None:
         while not desktop.guests:
             await desktop.wait_changed()
-        await self._channel.send(admitted="")
+        await self._report(GuestAdmitted())
 
     async def _limit_idling(self, desktop: SharedDesktop) -> None:
         """Apply the idle limit. A new one counts from when it arrives."""
@@ -137,10 +144,10 @@ class _VisitObserver(ShareObserver):
 
     async def follow_orders(self) -> None:
         """Take on new idle limits, and end the visit when the listener says so or has gone."""
-        while "idle" in (order := await self._channel.receive() or {}):
-            self._idle_s = int(order["idle"])
+        while isinstance(order := await self._channel.receive(IdleLimit, StopVisit), IdleLimit):
+            self._idle_s = order.idle
             self._idle_watch.cancel()
-        await (self._end(order["stop"]) if "stop" in order else self._end_without_listener())
+        await (self._end(order.stop) if isinstance(order, StopVisit) else self._end_without_listener())
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:
         """Seal the session when the listener is killed."""
@@ -151,7 +158,7 @@ class _VisitObserver(ShareObserver):
         locker, self._locker = self._locker, ""
         await self._end(INTERRUPTED)
         with trio.CancelScope(shield=True):
-            if locker and not await lock_again(self._order, locker):
+            if locker and not await lock_again(self._order.variables, locker):
                 queue_alert(self._home, unlocked_alert(self._device))
 
     async def _end(self, why: str) -> None:
@@ -168,40 +175,39 @@ def _quota_shortage(home: Home, device: AccessDevice) -> str:
     return "store.quota_gb is used up" if limit == "quota" and room < SHORTAGE_BYTES else ""
 
 
-def _notices(home: Home, device: AccessDevice, order: Fields, rescue: str) -> list[str]:
+def _notices(home: Home, order: VisitOrder, rescue: str) -> list[str]:
     """Return the messages with which the chat opens. The viewer shows the first one over the picture."""
     notices = list[str]()
     if rescue:
         notices.append(f"This rescue visit lasts at most {RESCUE_S // 60} minutes, because {rescue}. Free some space.")
-    notices.append(order["notice"])
-    if device.is_owner and (warning := settings_warning(home)):
+    notices.append(order.notice)
+    if order.device.is_owner and (warning := settings_warning(home)):
         notices.append(shorten(f"Correct config.toml: {warning}", 400))
     return [notice for notice in notices if notice]
 
 
-def _notes(device: AccessDevice, order: Fields) -> tuple[str, ...]:
-    signed_in = device_note(device.name, _FACTORS[device.factor])
-    if "since" not in order or device.desktop.application:
+def _notes(order: VisitOrder) -> tuple[str, ...]:
+    signed_in = device_note(order.device.name, _FACTORS[order.device.factor])
+    if order.since is None or order.device.desktop.application:
         return (signed_in,)
-    started = format_time(int(order["since"]))
+    started = format_time(order.since)
     return signed_in, f"this virtual desktop has run since {started}, and is recorded only during visits"
 
 
-def _application(device: AccessDevice, order: Fields) -> SoleApplication | None:
-    desktop = device.desktop
+def _application(order: VisitOrder) -> SoleApplication | None:
+    desktop = order.device.desktop
     if not desktop.application:
         return None
-    run = partial(request_run, order["application"])
-    return SoleApplication(application_name(desktop.application), order["DISPLAY"], run, desktop.layout)
+    run = partial(request_run, order.application)
+    return SoleApplication(application_name(desktop.application), order.variables["DISPLAY"], run, desktop.layout)
 
 
-async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
-    home = home.with_last_valid_settings()
-    secrets = receive_keys(home, order["keys"])
-    device = unpack(AccessDevice, bytes.fromhex(order["device"]))
-    set_variables({name: order.get(name) for name in SESSION_VARIABLES})
-    rescue = order.get("rescue") or _quota_shortage(home, device)
-    is_virtual = "since" in order
+async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
+    home, device = home.with_last_valid_settings(), order.device
+    secrets = receive_keys(home, order.keys)
+    set_variables({name: order.variables.get(name) for name in SESSION_VARIABLES})
+    rescue = order.rescue or _quota_shortage(home, device)
+    is_virtual = order.since is not None
     rights = known_rights(device.rights)
     request = ShareRequest(
         link=True,
@@ -213,24 +219,24 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
         sound="off" if is_virtual else "desktop" if Right.SOUND in rights else None,
         indicator=not is_virtual,
     )
-    listening = socket.socket(fileno=int(order["listener"]))
+    listening = socket.socket(fileno=order.listener)
     listening.set_inheritable(False)
     storage = SandboxStorage(desktop_files(home, device.id), device.desktop.storage_bytes)
     visit = DeviceVisit(
-        order["address"],
+        order.address,
         trio.SocketListener(trio.socket.from_stdlib_socket(listening)),
-        bytes.fromhex(order["secret"]),
+        order.secret,
         NodeId(bytes.fromhex(device.credential)) if device.factor is Factor.NODE_KEY else None,
-        _notes(device, order) + ((f"this is a rescue visit, because {rescue}",) if rescue else ()),
+        _notes(order) + ((f"this is a rescue visit, because {rescue}",) if rescue else ()),
         is_virtual,
-        int(order["gateway"]),
-        application=_application(device, order),
+        order.gateway,
+        application=_application(order),
         is_rescue=bool(rescue),
         upload_room=storage.room if is_virtual and device.desktop.is_sandboxed else None,
         account=device.desktop.account if is_virtual else "",
         no_space_ending=no_space_ending(device),
     )
-    observer = _VisitObserver(home, channel, device, order, rescue)
+    observer = _VisitObserver(home, channel, order, rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with visit.listener, bare_nursery() as nursery:
             nursery.start_soon(observer.follow_orders)
@@ -243,8 +249,8 @@ async def _visit(home: Home, channel: ParentChannel, order: Fields) -> None:
             nursery.cancel_scope.cancel()
     if not result.recording.complete:
         raise UnavailableError(f"the recording has ended early: {result.recording.manifest.reason}")
-    await channel.send(session=result.recording.session.hex())
+    await channel.send(VisitSession(result.recording.session.hex()))
 
 
 if __name__ == "__main__":
-    enter(run_child, _visit)
+    enter(run_child, VisitOrder, _visit)

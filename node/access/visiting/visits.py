@@ -1,6 +1,7 @@
 """The visits of devices, from a sign-in until the session is sealed."""
 
 import secrets
+import signal
 import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
@@ -12,8 +13,17 @@ from typing import Final
 
 import trio
 
-from consensus.records import pack
-from node.access.children import Fields, ParentChannel, start_child
+from node.access.children import (
+    DesktopDescription,
+    GuestAdmitted,
+    GuestWaiting,
+    IdleLimit,
+    StopVisit,
+    VisitEnded,
+    VisitOrder,
+    VisitSession,
+    expect_message,
+)
 from node.access.desktops.assignment import VirtualDesktops
 from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.devices import AccessDevice, DesktopChoice, change_refusal
@@ -21,13 +31,15 @@ from node.access.reports import AccessReports
 from node.access.visiting.endings import failure_ending, unrecordable_refusal
 from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
 from node.access.visiting.screen_lock import ScreenLocks
-from node.exits import CheckFailedError, CommandError, UnavailableError, error_from_json
+from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.net.serving import BACKLOG
 from node.sharing.links.link import SECRET_BYTES
 from node.wallet.child_keys import offer_keys
 from node.wallet.vault import Secrets
+from pipeline.child_channel import CHANNEL_FD, ChildChannel, connected_child
+from pipeline.programs import python_command
 
 ABSENCE_S: Final = 120.0
 """How long a visit lasts without a connection. That is as long as tor may take to build a new circuit."""
@@ -93,12 +105,12 @@ class DeviceSession:
             self._idle_s = current.idle_s
             self._idle_changed.set()
 
-    async def send_idle_limits(self, channel: ParentChannel) -> None:
+    async def send_idle_limits(self, channel: ChildChannel) -> None:
         """Pass each new idle limit on to the visit's process, until cancelled."""
         while True:
             await self._idle_changed.wait()
             self._idle_changed = trio.Event()
-            await channel.send(idle=str(self._idle_s or 0))
+            await channel.send(IdleLimit(self._idle_s or 0))
 
     @contextmanager
     def attended(self) -> Iterator[None]:
@@ -245,9 +257,9 @@ class Visits:
             if choice is DesktopChoice.LOGIN:
                 raise _NoDesktopError(f"{problem}. The owner can add a device with a virtual desktop instead")
             notice = f"This is your virtual desktop, because the logged-in one is not available: {problem}."
-        await self._share(visit, None, notice)
+        await self._share(visit, notice=notice)
 
-    async def _share_login(self, visit: DeviceSession, login: Fields) -> None:
+    async def _share_login(self, visit: DeviceSession, login: dict[str, str]) -> None:
         """Share the logged-in desktop. If it was locked, lock it when the visit ends, before the sealing."""
 
         async def restore_lock(task_status: trio.TaskStatus[str]) -> None:
@@ -256,61 +268,66 @@ class Visits:
                 await visit.has_ended.wait()
 
         async with bare_nursery() as nursery:
-            await self._share(visit, login | {"locker": await nursery.start(restore_lock)}, "")
+            await self._share(visit, login, locker=await nursery.start(restore_lock))
             nursery.cancel_scope.cancel()
 
-    async def _share(self, visit: DeviceSession, login: Fields | None, notice: str) -> None:
+    async def _share(
+        self, visit: DeviceSession, login: dict[str, str] | None = None, *, locker: str = "", notice: str = ""
+    ) -> None:
         """Run one session, on the virtual desktop if there is no `login`. Raises UnavailableError or OSError."""
         with (
             offer_keys(await self._keys()) as keys,
             socket.create_server(("127.0.0.1", 0), backlog=BACKLOG) as listening,
         ):
             visit.port, fd = listening.getsockname()[1], listening.fileno()
+            command = python_command("node.access.visiting.visit_process", self._home.path, CHANNEL_FD)
             # The process loads its code while the desktop starts.
             async with (
                 AsyncExitStack() as stack,
-                start_child("node.access.visiting.visit_process", self._home, [fd, keys]) as channel,
+                connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (_, channel),
             ):
                 listening.close()
                 with trio.move_on_after(START_S) as starting:
-                    order = login or await self._virtual_desktop(visit.device, stack)
+                    virtual = None if login else await self._virtual_desktop(visit.device, stack)
                     if visit.ending:
                         return
-                    await channel.send(
-                        **order,
+                    order = VisitOrder(
+                        visit.device,
                         keys=str(keys),
-                        device=pack(visit.device).hex(),
                         address=visit.address,
-                        secret=visit.secret.hex(),
-                        listener=str(fd),
-                        gateway=str(self._port),
+                        secret=visit.secret,
+                        listener=fd,
+                        gateway=self._port,
                         notice=notice[:400],
                         rescue=visit.rescue,
+                        locker=locker,
+                        since=virtual.since if virtual else None,
+                        application=virtual.application if virtual else "",
+                        variables=virtual.variables if virtual else login or {},
                     )
-                    opened = await _receive(channel, "the recorder has crashed")
-                    visit.session, visit.rescue = opened["session"], opened.get("rescue", "")
+                    await channel.send(order)
+                    opened = await expect_message(channel, "the recorder has crashed", VisitSession)
+                    visit.session, visit.rescue = opened.session, opened.rescue
                 if starting.cancelled_caught:
                     raise _NoDesktopError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)
 
-    async def _virtual_desktop(self, device: AccessDevice, stack: AsyncExitStack) -> Fields:
+    async def _virtual_desktop(self, device: AccessDevice, stack: AsyncExitStack) -> DesktopDescription:
         """Open a device's desktop. One with a single application ends when `stack` closes."""
         try:
             if device.desktop.application:
                 await self._desktops.close(device.id)  # a whole desktop from before the device was changed
-                variables, since = await stack.enter_async_context(self._desktops.temporary(device.id, device.desktop))
-            else:
-                variables, since = await self._desktops.open(device)
+                return await stack.enter_async_context(self._desktops.temporary(device.id, device.desktop))
+            return await self._desktops.open(device)
         except CommandError as error:
             raise _NoDesktopError(str(error)) from error
-        return variables | {"since": str(since)}
 
-    async def _follow(self, visit: DeviceSession, channel: ParentChannel, *, is_virtual: bool) -> None:
+    async def _follow(self, visit: DeviceSession, channel: ChildChannel, *, is_virtual: bool) -> None:
         """Let the guest in, and wait until the session is sealed."""
 
         async def stop_when_ended() -> None:
             await visit.has_ended.wait()
-            await channel.send(stop=visit.ending)
+            await channel.send(StopVisit(visit.ending))
             nursery.cancel_scope.deadline = trio.current_time() + SEALING_S
 
         async with bare_nursery() as nursery:
@@ -318,23 +335,16 @@ class Visits:
             nursery.start_soon(visit.send_idle_limits, channel)
             visit.has_started.set()
             await self._reports.started(visit.device, visit.session, is_virtual=is_virtual, rescue=visit.rescue)
-            while "session" not in (message := await _receive(channel, f"the recorder has crashed, {_UNSEALED}")):
-                if "ended" in message:
-                    visit.end(message["ended"])
-                elif "admitted" in message:
-                    visit.is_waiting = False
-                elif "waiting" in message:
-                    await self._reports.waiting(visit.device, visit.session, message["waiting"])
-            nursery.cancel_scope.cancel()
-            return
+            kinds = VisitEnded, GuestAdmitted, GuestWaiting, VisitSession
+            while True:
+                match await expect_message(channel, f"the recorder has crashed, {_UNSEALED}", *kinds):
+                    case VisitEnded(why):
+                        visit.end(why)
+                    case GuestAdmitted():
+                        visit.is_waiting = False
+                    case GuestWaiting(guest):
+                        await self._reports.waiting(visit.device, visit.session, guest)
+                    case VisitSession():
+                        nursery.cancel_scope.cancel()
+                        return
         raise UnavailableError(f"the recorder has stopped responding, {_UNSEALED}")
-
-
-async def _receive(channel: ParentChannel, if_gone: str) -> Fields:
-    """Return the next message of a visit's process. Raises UnavailableError if it reports an error or has gone."""
-    message = await channel.receive() or {"error": if_gone}
-    if "error" in message:
-        with trio.move_on_after(1):  # a process that is signalled while it exits would log a traceback
-            await channel.receive()
-        raise error_from_json(message, UnavailableError)
-    return message

@@ -80,8 +80,8 @@ async def verify_download(
         await _fetch_headers(
             swarm, peers if upper - lower <= limit else (), lower, upper, path.with_suffix(f".{number}")
         )
-    outcome, output = await run_worker("verify", home, path, offer.height, *(pack(block).hex() for block in trusted))
-    return outcome, output.decode()
+    output = await run_worker("verify", home, path, offer.height, *(pack(block).hex() for block in trusted))
+    return (WorkerOutcome.DONE, "") if isinstance(output, bytes) else (WorkerOutcome(output.code), output.error)
 
 
 async def _fetch_headers(swarm: Swarm, peers: Sequence[NodeId], lower: int, upper: int, path: Path) -> None:

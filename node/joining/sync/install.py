@@ -15,6 +15,7 @@ from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.store import Delete, Put, Store
 from pipeline.child import child
+from pipeline.child_messages import ChildFailure, exit_failure
 from pipeline.programs import python_command
 
 FILE_BYTES_MAX: Final = 2 << 30
@@ -25,7 +26,7 @@ INSTALLATION: Final = "checkpoint"
 
 
 class WorkerOutcome(IntEnum):
-    """The exit codes of the checkpoint worker."""
+    """How the checkpoint worker has ended: the code of its failure, if any."""
 
     DONE = 0
     FAILED = 10
@@ -40,16 +41,18 @@ def worker_memory() -> int:
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
 
 
-async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> tuple[WorkerOutcome, bytes]:
-    """Run node/joining/sync/worker, and return its outcome with the result or the reason."""
+async def run_worker(verb: str, home: Home, file: Path, *arguments: object) -> bytes | ChildFailure:
+    """Run node/joining/sync/worker, and return its output or its failure."""
     command = python_command("node.joining.sync.worker", verb, home.path, file, *arguments)
     with os.fdopen(os.memfd_create("checkpoint"), "rb") as output:
         async with child(command, stdout=output.fileno()) as worker:
             code = await worker.wait()
         if code not in set(WorkerOutcome):
-            return WorkerOutcome.FAILED, f"its process ended with status {code}, possibly for lack of memory".encode()
+            return ChildFailure(
+                f"its process ended with status {code}, possibly for lack of memory", WorkerOutcome.FAILED
+            )
         output.seek(0)
-        return WorkerOutcome(code), output.read()
+        return exit_failure(code, output.read(), "its process") if code else output.read()
 
 
 async def install_fetched(home: Home, store: Store, log: EventLog) -> bool:
@@ -59,18 +62,18 @@ async def install_fetched(home: Home, store: Store, log: EventLog) -> bool:
     """
     if not os.path.exists(home.accepted_checkpoint):  # `doctor` names an unreadable directory, and the node replays
         return False
-    outcome, output = await run_worker("unpack", home, home.accepted_checkpoint)
-    if outcome is WorkerOutcome.DONE:
+    output = await run_worker("unpack", home, home.accepted_checkpoint)
+    if isinstance(output, bytes):
         unpacked: Any = decode(output)
         height, rows = unpacked
         await store_rows(store, height, [Keep(table, (key,), value) for table, key, value in rows])
         log.info("checkpoint.installed", height=height)
         clear_failure(home.path, INSTALLATION)
         home.accepted_checkpoint.replace(home.offered_checkpoint)  # this node cannot serve the blocks before it
-    elif outcome is WorkerOutcome.FAILED:  # a file that has become invalid is only fetched again
-        report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.decode()}")
+    elif output.code == WorkerOutcome.FAILED:  # a file that has become invalid is only fetched again
+        report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.error}")
     home.accepted_checkpoint.unlink(missing_ok=True)
-    return outcome is WorkerOutcome.DONE
+    return isinstance(output, bytes)
 
 
 async def has_reached(store: Store, height: int) -> bool:

@@ -18,7 +18,7 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
 from node.chain.follower import Chain
 from node.home.data_directory import Home
-from node.joining.sync.install import WorkerOutcome, run_worker
+from node.joining.sync.install import run_worker
 from node.joining.sync.protocol import (
     EXCHANGE_S,
     PAGE_BLOCKS,
@@ -102,11 +102,11 @@ class SyncServer:
     async def _prepare(self) -> None:
         self._next_attempt = trio.current_time() + self._epoch_s / 4
         self._home.sync.mkdir(mode=0o700, exist_ok=True)
-        outcome, output = await run_worker("save", self._home, self._home.offered_checkpoint)
-        if outcome is WorkerOutcome.DONE:
+        output = await run_worker("save", self._home, self._home.offered_checkpoint)
+        if isinstance(output, bytes):
             self._offer = unpack(CheckpointOffer, output)
         else:
-            self._log.info("checkpoint.unavailable", reason=output.decode())
+            self._log.info("checkpoint.unavailable", reason=output.error)
 
     async def serve(self, stream: PeerStream) -> None:
         """Answer one request."""

@@ -55,7 +55,7 @@ async def visiting(home, added, before_entering=lambda: None):
     @asynccontextmanager
     async def observed(*args, **fields):
         async with temporary(*args, **fields) as desktop:
-            variables.update(desktop[0])
+            variables.update(desktop.variables)
             yield desktop
 
     with mock.patch.object(VirtualDesktops, "temporary", observed):

@@ -51,7 +51,7 @@ class Desk:
     def supervisor(self):
         parent = int(Path(f"/proc/{int(self._job.read_text())}/stat").read_text().split()[3])
         with suppress(OSError):
-            return b"workspace.processes" in Path(f"/proc/{parent}/cmdline").read_bytes() and parent
+            return b"virtual_desktops.processes" in Path(f"/proc/{parent}/cmdline").read_bytes() and parent
 
 
 @pytest.fixture
@@ -63,12 +63,12 @@ def desk(tmp_path, monkeypatch):
 
 
 async def test_desktop_outlives_its_listener_and_a_revocation_without_one_ends_its_programs(desk):
-    variables, since = await desk.visit()
-    cookie = Path(variables["XAUTHORITY"])
+    opened = await desk.visit()
+    cookie = Path(opened.XAUTHORITY)
     with pytest.raises(BlockingIOError), file_lock(cookie.parent, busy=BlockingIOError()):
         pass  # systemd-tmpfiles makes this attempt before it removes old files
-    os.unlink(f"/tmp/.X11-unix/X{variables['DISPLAY'][1:]}")
-    assert await desk.visit() == (variables, since)
+    os.unlink(f"/tmp/.X11-unix/X{opened.DISPLAY[1:]}")
+    assert await desk.visit() == opened
     assert desk.has_job()
     revoke_device(desk.home, "laptop")
     assert (desk.has_job(), cookie.exists(), started_desktops(desk.home)) == (False, False, [])

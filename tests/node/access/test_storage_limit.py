@@ -74,7 +74,7 @@ async def test_guest_of_a_full_sandbox_is_told_and_can_delete_files(tmp_path, wa
         kind, why = await offer_upload()
         assert (kind, b"storage limit" in why) == (Kind.NO, True)
         await overfill(home, files)
-        screen = ApplicationGuest(guest, (await machine.listener.desktops.open(added.device))[0])
+        screen = ApplicationGuest(guest, (await machine.listener.desktops.open(added.device)).variables)
         await screen.sees(RESTART)
         await guest.socket.send(Kind.SHOWN, bytes(4))
         await screen.act(["k", "Return", "c"])
