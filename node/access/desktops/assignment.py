@@ -1,10 +1,12 @@
 """The devices' virtual desktops. Each starts with a device's first visit, and runs until the device may not return."""
 
 import os
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field, replace
 from math import inf
+from subprocess import DEVNULL
 from typing import Final
 
 import trio
@@ -12,12 +14,14 @@ import trio
 from node.access.children import DesktopDescription, DesktopOrder, EndDesktop, expect_message
 from node.access.desktops.accounts import login_refusal
 from node.access.desktops.control import ENDING_S, connect_desktop, end_desktop, started_desktops
-from node.access.desktops.launch import launch_desktop
 from node.access.devices import AccessDevice, DeviceDesktop, keeps_former_desktop
+from node.appliance.access_units import ACCESS_UNIT, DESKTOP_PROCESS, DISPLAY_SOCKET
+from node.appliance.service import served_home
 from node.exits import UnavailableError
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
 from pipeline.child_channel import ChildChannel
+from pipeline.programs import python_command
 
 FROZEN_S: Final = 300.0
 """A desktop that does not describe itself within this time is ended, so that its device can get a new one."""
@@ -108,7 +112,7 @@ class VirtualDesktops:
     ) -> AsyncIterator[DesktopDescription]:
         """Run a separate desktop during the block. Raises UnavailableError or OSError."""
         await _check_login(desktop)
-        with closing(await launch_desktop(self._home)) as channel:
+        with closing(await _launch_desktop(self._home)) as channel:
             try:
                 await channel.send(replace(self._order(device, desktop), trial=is_trial))
                 self._temporary[channel] = await expect_message(channel, _ENDED_EARLY, DesktopDescription)
@@ -158,7 +162,7 @@ class VirtualDesktops:
         if order is None:
             sock = connect_desktop(self._home, device)
             return None if sock is None else ChildChannel(sock)
-        channel = await launch_desktop(self._home)
+        channel = await _launch_desktop(self._home)
         await channel.send(order)
         return channel
 
@@ -175,6 +179,19 @@ class VirtualDesktops:
         finally:
             if desktop.scope.cancel_called or not self._are_lasting:
                 await _end_through(channel)
+
+
+async def _launch_desktop(home: Home) -> ChildChannel:
+    """Start a desktop's process as a systemd unit, or else detached, and return the connection. Raises OSError."""
+    if served_home(ACCESS_UNIT) == home.path.resolve() and DISPLAY_SOCKET.exists():
+        stream = await trio.open_unix_socket(DISPLAY_SOCKET)
+        return ChildChannel(socket.socket(fileno=stream.socket.detach()))
+    ours, theirs = socket.socketpair()
+    command = ["setsid", "--fork", *python_command(DESKTOP_PROCESS, home.path.resolve(), 0)]
+    with ours, theirs:
+        # It reports errors on the connection. Inherited output would keep the reader of the listener's log waiting.
+        await trio.run_process(command, stdin=theirs, stdout=DEVNULL, stderr=DEVNULL, check=False)
+        return ChildChannel(ours.dup())
 
 
 async def _check_login(desktop: DeviceDesktop) -> None:

@@ -10,7 +10,7 @@ import select
 import signal
 import socket
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -24,24 +24,25 @@ with permanent_imports():
 
     from node.access.children import DesktopDescription, DesktopOrder, run_child
     from node.access.desktops.accounts import login_refusal, run_in_login
-    from node.access.desktops.failed_start import keep_session
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
     from node.access.desktops.login_desktop import SESSION_VARIABLES
     from node.access.desktops.prerequisites import check_account, check_programs
     from node.access.desktops.sandbox import limit_storage, sandbox_command
-    from node.access.devices import DeviceDesktop
+    from node.access.devices import AccessDevice, DeviceDesktop, load_record, set_mark
     from node.access.machine.trial import trial_session
+    from node.alerts import Alert, queue_alert
     from node.control.client import peer_pid
-    from node.exits import UnavailableError
+    from node.exits import CommandError, UnavailableError
     from node.home.data_directory import Home, set_variables
     from node.net.nursery import bare_nursery
+    from node.text.console import shell_word
     from node.virtual_desktops import desktop as virtual_desktop
     from node.virtual_desktops.application.command import application_session
     from node.virtual_desktops.application.notice import offer_restart
     from node.virtual_desktops.application.runs import OVERFULL, offer_runs
     from node.virtual_desktops.processes import owning_descendants, run_supervised
     from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display
-    from node.virtual_desktops.restarts import RunSession, run_once
+    from node.virtual_desktops.restarts import RunSession, keep_running, run_once
     from node.virtual_desktops.workspace.root_window import paint
     from pipeline.child_channel import ChildChannel
     from pipeline.clock import wall_ms
@@ -92,6 +93,51 @@ async def _show(home: Home, channel: ChildChannel, order: DesktopOrder, lifetime
                 nursery.start_soon(virtual_desktop.maximise_terminal, display)
         await lifetime.serve(channel, DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing))
         nursery.cancel_scope.cancel()
+
+
+async def keep_session(
+    home: Home,
+    device_id: str,
+    display: str,
+    run: RunSession,
+    default: Callable[[], Awaitable[RunSession]] | None,
+    mark: Path | None = None,
+) -> None:
+    """Run a device's session until cancelled. `default` prepares the default session, if `run` is another.
+
+    The file `mark` exists while a failed session waits for its next attempt.
+    """
+
+    async def report(reason: str) -> None:
+        if device := await trio.to_thread.run_sync(_current_device, home, device_id):
+            message = (
+                f"the desktop of “{device.name}” does not start. Correct the cause and run "
+                f"`lucid-node access restart {shell_word(device.name)}`: {reason}"
+            )
+            await trio.to_thread.run_sync(queue_alert, home, Alert("DesktopFailing", message))
+
+    async def repair() -> RunSession | None:
+        # A guest who was given one program must not get a shell by making it fail.
+        device = await trio.to_thread.run_sync(_current_device, home, device_id)
+        try:
+            return await default() if default and device and device.is_owner else None
+        except (CommandError, OSError):  # its programs are not installed, so it is not offered
+            return None
+
+    def on_failing(is_failing: bool) -> None:
+        if mark:
+            with suppress(OSError):  # the alert and the notice report the failure too
+                set_mark(mark, is_set=is_failing)
+
+    await keep_running(display, run, report, repair, on_failing)
+
+
+def _current_device(home: Home, device_id: str) -> AccessDevice | None:
+    try:
+        record = load_record(home)
+    except (CommandError, OSError):  # the listener reports a damaged device list
+        return None
+    return record.get(device_id) if record else None
 
 
 async def _end_on_signal(signals: AsyncIterator[int], lifetime: DesktopLifetime) -> None:

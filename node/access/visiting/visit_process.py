@@ -5,7 +5,9 @@ import signal
 import socket
 from collections.abc import AsyncIterator
 from functools import partial
+from math import inf
 from textwrap import shorten
+from typing import Final
 
 from node.runtime.startup import permanent_imports
 
@@ -29,10 +31,9 @@ with permanent_imports():
     from node.access.devices import AccessDevice, Factor
     from node.access.machine.sleep import inhibit_sleep
     from node.access.reports import unlocked_alert
-    from node.access.visiting.endings import DECLINED, INTERRUPTED, no_space_ending
+    from node.access.visiting.endings import DECLINED, INTERRUPTED, RESCUE_OVER, UNANSWERED, no_space_ending
     from node.access.visiting.reserve import RESCUE_S, SHORTAGE_BYTES
     from node.access.visiting.screen_lock import lock_again
-    from node.access.visiting.supervision import end_when_idle, wait_for_ending
     from node.access.visiting.valid_settings import settings_warning
     from node.alerts import Alert, queue_alert
     from node.exits import UnavailableError
@@ -43,13 +44,13 @@ with permanent_imports():
     from node.sessions.local import LocalSessions
     from node.sessions.recording.disk_space import NoRecordingSpaceError
     from node.sessions.recording.recorder import Recorder
-    from node.sharing.host.desktop import SharedDesktop
+    from node.sharing.host.desktop import POLICY_S, SharedDesktop
     from node.sharing.host.device_visit import DeviceVisit
     from node.sharing.host.host_commands import HostCommand, HostCommandHandler, log_host_command
     from node.sharing.host.observer import ShareObserver
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share
-    from node.text.console import format_time
+    from node.text.console import format_time, span
     from node.virtual_desktops.application.command import application_name
     from node.virtual_desktops.application.runs import request_run
     from node.virtual_desktops.application.supervision import SoleApplication
@@ -60,6 +61,7 @@ with permanent_imports():
     from pipeline.proofs.rights import Right, known_rights
     from pipeline.stores import NoSpaceError
 
+IDLE_WARNING_S: Final = 60
 _FACTORS = {Factor.PASSWORD: "a password", Factor.TOTP: "a TOTP code", Factor.NODE_KEY: "its node key"}
 
 
@@ -165,6 +167,38 @@ class _VisitObserver(ShareObserver):
         if self._commands is not None:
             await self._commands.desktop.close(why)
         self.stop.set()
+
+
+async def wait_for_ending(desktop: SharedDesktop, *, is_rescue: bool) -> str:
+    """Return why the session's only guest cannot return to it, once recording on would serve nobody."""
+    with trio.move_on_after(RESCUE_S if is_rescue else inf):
+        while not (why := _final_refusal(desktop)):
+            with trio.move_on_after(POLICY_S if desktop.policy.hours or desktop.policy.visit_s else inf):
+                await desktop.wait_changed()
+        return why
+    return RESCUE_OVER
+
+
+def _final_refusal(desktop: SharedDesktop) -> str:
+    for guest in desktop.guest_list:
+        return guest.ending or (UNANSWERED if guest.has_timed_out else desktop.grants.policy_refusal(guest.node))
+    return ""
+
+
+async def end_when_idle(desktop: SharedDesktop, idle_s: int) -> None:
+    """Warn a guest who does nothing, and then end the visit. Waiting for admission does not count."""
+    while not desktop.guests:
+        await desktop.wait_changed()
+    node, warning_s = desktop.guests[0].node, min(IDLE_WARNING_S, idle_s / 2)
+    desktop.note_activity()
+    since = -inf
+    while since != desktop.active_at:
+        since = desktop.active_at
+        await trio.sleep_until(since + idle_s - warning_s)
+        if since == desktop.active_at:
+            desktop.say(f"This visit ends in {span(1000 * warning_s)} unless you do something.")
+            await trio.sleep(warning_s)
+    await desktop.end(node, f"this visit has ended, because you did nothing for {span(1000 * idle_s)}: sign in again")
 
 
 def _quota_shortage(home: Home, device: AccessDevice) -> str:
