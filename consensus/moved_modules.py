@@ -52,8 +52,10 @@ node.access -> node.access.listening: gateway listener publication sign_in
 node.access -> node.access.machine: diagnosis
 node.access -> node.access.managing: actions overview promotion
 node.access -> node.access.visiting: visit_process visits
+node.access.desktops -> node.access.desktops: failed_start=desktop_process launch=assignment
 node.access.desktops -> node.virtual_desktops: processes
 node.access.desktops -> node.virtual_desktops.sandbox: storage=storage_limit
+node.access.visiting -> node.access.visiting: supervision=visit_process
 node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
 node.appliance -> node.alerts: findings
 node.appliance -> node.appliance: partitions=cloud_init seed=cloud_init

@@ -19,7 +19,7 @@ from node.access.visiting import screen_lock, visits
 from node.access.visiting.endings import RESCUE_OVER, UNANSWERED
 from node.access.visiting.reserve import RESCUE_S
 from node.access.visiting.screen_lock import ScreenLocks
-from node.access.visiting.supervision import end_when_idle, wait_for_ending
+from node.access.visiting.visit_process import end_when_idle, wait_for_ending
 from node.alerts.notification_bus import call_bus, connect_bus
 from node.exits import CheckFailedError
 from node.sharing.connections.guest_list import GuestList

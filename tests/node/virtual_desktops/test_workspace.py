@@ -12,7 +12,7 @@ import pytest
 import trio
 from Xlib import X
 
-from node.access.desktops.failed_start import keep_session
+from node.access.desktops.desktop_process import keep_session
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.virtual_desktops import restarts
 from node.virtual_desktops.desktop import fresh_desktop, session_command
