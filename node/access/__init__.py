@@ -3,6 +3,12 @@
     device ══ tor ══ listener ── gateway: signs in, then relays ══ visit process: `share`, for one sealed session
                          └────── desktop process: one device's virtual desktop, which outlives its visits
 
-The listener waits for months, so it loads no code for recording or for displays. The owner's actions (actions.py)
-change files, and then ask the listener to apply them.
+The listener waits for months, so it loads no code for recording or for displays. The owner's actions change
+files, and then ask the listener to apply them.
+
+    listening/   the listener, its address and the sign-in      managing/   the owner's actions and overview
+    visiting/    a visit, in the listener and in its process    machine/    checks of the machine, and no sleep
+    desktops/    the desktop that a device gets
+
+The modules beside them serve several of these: the device list, the reports, and the messages between the processes.
 """

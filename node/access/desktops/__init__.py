@@ -1,1 +1,1 @@
-"""How the virtual desktops of devices are started, kept and ended."""
+"""The desktop that a device gets: the logged-in one, or a virtual one (node.virtual_desktops) in its own process."""

@@ -1,1 +1,1 @@
-"""What the owner chooses and changes about those who may return."""
+"""The owner's actions on devices and grants, and their overview, for the commands and the web UI."""

@@ -1,1 +1,1 @@
-"""What keeps visits possible when the machine needs repair, and safe when nobody watches them."""
+"""A device's visit: the listener's side, the process that shares and records, and the reserves for a rescue."""
