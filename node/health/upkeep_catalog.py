@@ -9,6 +9,7 @@ from node.health.upkeep import HEALTH
 from node.search.upkeep import INDEX
 from node.sessions.upkeep import RECOVERY, RETENTION, STAMPING, SURVEY
 from node.upkeep.declaration import UpkeepCatalog
+from node.upkeep.job_child import run_job
 from pipeline.programs import enter
 
 
@@ -25,6 +26,4 @@ UPKEEP: Final = UpkeepCatalog(
 )
 
 if __name__ == "__main__":
-    from node.upkeep.job_child import run_job
-
     enter(run_job, UPKEEP, *sys.argv[1:])

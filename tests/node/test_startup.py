@@ -34,8 +34,17 @@ def test_collector_resumes_after_a_failed_import():
     [
         (
             "node.commands.operation.run",
-            "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restores.restore "
-            "consensus.machine.signatory",
+            (
+                "Crypto google rlp noise node.daemon.context node.libp2p node.backup.restores.restore "
+                "consensus.machine.signatory"
+            ),
+        ),
+        (
+            "node.health.upkeep_catalog",
+            (
+                "trio node.backup.upkeep_jobs node.health.lost_files node.health.monitor node.search.indexer "
+                "node.sessions.read_home node.sessions.timestamps.requests"
+            ),
         ),
         ("node.web.__main__", "Crypto pycrdt rlp"),
         ("node.daemon.wiring", "pycrdt eth_utils pydantic"),

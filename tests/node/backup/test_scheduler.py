@@ -109,8 +109,18 @@ def test_login_is_backed_up_at_the_logout(machine, monkeypatch):
     assert machine.restore("restored")[1].plays(result.session.hex())
 
 
-def test_daemon_of_an_earlier_release_can_still_start_its_child(machine):
+@pytest.mark.real_start
+@pytest.mark.parametrize(
+    ("module", "arguments", "printed"),
+    [
+        ("node.backup.scheduler", "{keys} erase", {"erasures": [], "warnings": [], "is_final": True}),
+        ("node.daemon.upkeep_jobs", "erase {keys}", {"problem": "", "waiting": {}, "result": []}),
+        ("node.health.monitor", "", None),
+        ("node.search.indexer", "{keys}", None),
+    ],
+)
+def test_daemon_of_an_earlier_release_can_still_start_its_child(machine, module, arguments, printed):
     with offer_keys(machine.secrets) as keys:
-        command = python_command("node.backup.upkeep_jobs", machine.path, keys, "erase")
+        command = python_command(module, machine.path, *arguments.format(keys=keys).split())
         output = subprocess.check_output(command, pass_fds=(keys,))
-    assert json.loads(output) == {"erasures": [], "warnings": [], "is_final": True}
+    assert json.loads(output or "null") == printed
