@@ -31,11 +31,11 @@ def mounted_disks(system: Path = _ROOT) -> list[Path]:
     return sorted(set(points))
 
 
-def volume_id(path: Path, system: Path = _ROOT) -> str:
+def volume_id(path: Path) -> str:
     """Return the UUID of a path's file system, or an empty string if udev lists none, as for a network share."""
     with suppress(OSError):
         device = path.stat().st_dev
-        for link in sorted((system / "dev/disk/by-uuid").iterdir()):
+        for link in sorted(Path("/dev/disk/by-uuid").iterdir()):
             if link.stat().st_rdev == device:
                 return link.name
     return ""

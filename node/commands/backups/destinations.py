@@ -12,6 +12,7 @@ from node.backup_destinations.manage import (
     rename_destination,
     retire_destination,
 )
+from node.commands.confirming import add_yes
 from node.commands.options import CommandParser, logged, not_logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
@@ -133,4 +134,4 @@ def define_retire(parser: CommandParser) -> None:
     parser.add_argument(
         "--destroyed", action="store_true", help="remove it from the list, because its backup no longer exists"
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)

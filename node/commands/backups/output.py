@@ -2,18 +2,10 @@
 
 from collections.abc import Callable
 
-from node.backup.restores.overview import describe_backups, format_backup
 from node.backup_destinations.paths import BackupPaths
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.text.console import Console, format_count
-from node.wallet.vault import Secrets
-
-
-def print_backups(store: ObjectStore, nodes: list[Secrets], console: Console) -> None:
-    """Print a line for the backup of each node."""
-    for overview in describe_backups(store, nodes):
-        console.say(f"  {format_backup(overview)}")
 
 
 def count_sessions(total: int, deleted: int) -> str:

@@ -11,15 +11,15 @@ from node.backup.deletions.erasure import erase_from_backups, erasing_afterwards
 from node.backup.restores.overview import check_readable
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.backup.storage.snapshots import snapshot_id
-from node.backup.storage.vaults import SeveralBackupsError
 from node.backup_destinations.registry import read_access, remember_destination
 from node.commands import date_options
-from node.commands.backups.output import count_sessions, print_backups, progress_reporter
+from node.commands.backups.output import count_sessions, progress_reporter
 from node.commands.backups.selection import (
     add_destination_options,
     add_node_option,
     add_source_options,
     open_backup,
+    open_or_list_backups,
     selected_settings,
     with_destination,
 )
@@ -62,11 +62,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         )
         opened = open_with_own_keys(target, phrase, store, partial(open_backup, args, store, None), console.warn)
     else:
-        try:
-            opened = open_backup(args, store)
-        except SeveralBackupsError as several:
-            print_backups(store, several.keys, console)
-            raise
+        opened = open_or_list_backups(args, store, console)
         check_target(target)
     request = replace(request, replaces_original=_ask_replaces_original(args, console))
     choice, came = restore_home(target, opened, store, request, console.warn, progress_reporter(console, "fetched"))

@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache, partial, wraps
 
-from node.backup.restores.overview import check_readable
-from node.backup.storage.vaults import OpenedSeries, open_series, vault_names
+from node.backup.restores.overview import check_readable, describe_backups, format_backup
+from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError, open_series, vault_names
 from node.backup_destinations.connection import open_destination
 from node.backup_destinations.destination import location_of
 from node.backup_destinations.manage import withdraw_wiped
@@ -194,6 +194,16 @@ def open_backup(
             raise WrongPassphraseError(
                 f"{error}; to use exported keys, give them with --keys (--keys-file is for S3 credentials)"
             ) from None
+        raise
+
+
+def open_or_list_backups(args: argparse.Namespace, store: ObjectStore, console: Console) -> OpenedSeries:
+    """Open the backup. If the location has several and none is selected, list them before the error is raised."""
+    try:
+        return open_backup(args, store)
+    except SeveralBackupsError as several:
+        for overview in describe_backups(store, several.keys):
+            console.say(f"  {format_backup(overview)}")
         raise
 
 

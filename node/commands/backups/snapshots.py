@@ -11,11 +11,11 @@ from node.backup.options import options_from_config
 from node.backup.source import BackupSource
 from node.backup.storage.inventory import read_origin
 from node.backup.storage.snapshots import no_snapshot, read_catalog, snapshot_id
-from node.backup.storage.vaults import OpenedSeries, SeveralBackupsError
+from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import SnapshotSeries
 from node.commands import date_options
-from node.commands.backups.output import count_sessions, print_backups, progress_reporter, report_same_disk
+from node.commands.backups.output import count_sessions, progress_reporter, report_same_disk
 from node.commands.backups.selection import (
     Report,
     add_destination_options,
@@ -24,6 +24,7 @@ from node.commands.backups.selection import (
     default_targets,
     name_at,
     open_backup,
+    open_or_list_backups,
     selected_settings,
     with_destination,
     with_each_destination,
@@ -48,11 +49,7 @@ def list_snapshots(
     from node.backup.deletions.restoring import restored_counts
 
     del home, keys
-    try:
-        opened = open_backup(args, store)
-    except SeveralBackupsError as several:
-        print_backups(store, several.keys, console)
-        raise
+    opened = open_or_list_backups(args, store, console)
     catalog = read_catalog(store, opened.secrets, console.warn)
     counts = restored_counts(catalog, opened.secrets)
     listed = []
