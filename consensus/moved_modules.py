@@ -189,6 +189,7 @@ node.sandbox -> node.testbed.sandbox: __main__ blocks events faults=server front
     running=process server tvm wallet_api wire
 node.search -> node.search: audit_entries=indexer ocr_check=languages scheduler=index_switch screen_entries=indexer
 node.sessions -> node.backup_destinations: backup_destinations=destination backup_receipts=receipts
+node.sessions -> node.daemon: services=storage_services
 node.sessions -> node.home: trial_restore
 node.sessions -> node.sessions: desk=open_home naming=id_prefix
 node.sessions -> node.sessions.export: playback proof_bundle proof_page verification

@@ -18,6 +18,7 @@ from node.chain.executor import Executor
 from node.chain.follower import TOPIC, Chain
 from node.chain.outbox import Outbox
 from node.control.server import ControlServer
+from node.daemon.storage_services import StorageServices
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.contacts import read_contacts, with_invited
@@ -42,7 +43,6 @@ from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.open_home import OpenHome
 from node.sessions.replicas.placement_seed import ChainSeedSource, InterimSeedSource, SeedSource
 from node.sessions.replicas.quota import StorageAdvertiser
-from node.sessions.services import StorageServices
 from node.sessions.storage.disk_budget import budgeted_replicas
 from node.store import Key
 from node.tor.interface import Tor

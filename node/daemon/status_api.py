@@ -16,6 +16,7 @@ from node.control.server import ControlServer, Request
 from node.daemon import local_status
 from node.daemon.chain_status import account_nodes, chain_status, credit_breakdown, session_storage
 from node.daemon.local_status import RELEASE
+from node.daemon.storage_services import StorageServices
 from node.exits import UnavailableError, UsageError
 from node.health import calls
 from node.health.metrics import format_metrics
@@ -45,7 +46,6 @@ from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, a
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.quota import StorageAdvertiser
-from node.sessions.services import StorageServices
 from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.volunteering.api import handover_status, refusal_status
