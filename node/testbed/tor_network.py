@@ -37,12 +37,14 @@ import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 
 import trio
 
 from consensus.errors import LucidError
+from node.files.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX
 from node.net.nursery import bare_nursery
 from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
@@ -70,6 +72,8 @@ Source: rend-spec, "Managing revision counters".
 """
 _CIRCUITS: Final = 40
 """Circuits built through each relay at startup, about 50 KB. tor measures bandwidth over 10 s, in whole KB/s."""
+_RENEWAL_S: Final = 180 * 86_400
+"""A network starts with a certificate that is valid for at least this long."""
 _STEP_S: Final = 0.1
 """Polling interval for a starting tor. There is no notification when its socket appears."""
 _STAGE_S: Final = 120.0
@@ -314,14 +318,16 @@ class TorNetwork:
         node.fingerprint = output.split(" ", 1)[1].replace(" ", "").strip()
 
     async def _certify(self) -> None:
-        """Issue the authority's certificate, or renew it with the same keys: it expires after a year."""
+        """Issue the authority's certificate for a year, unless it has one that is far from expiry."""
         keys = self.authority.folder / "keys"
         keys.mkdir(mode=0o700, exist_ok=True)
         certificate = keys / "authority_certificate"
-        action = "--reuse" if certificate.exists() else "--create-identity-key"
-        command = ["tor-gencert", action, "--passphrase-fd", "0", "-m", "12"]
-        files = ["-i", f"{keys}/authority_identity_key", "-s", f"{keys}/authority_signing_key", "-c", str(certificate)]
-        await _output([*command, *files], typed=b"none\n")
+        if _needs_issuing(certificate):
+            # No --reuse: a client that has an expired certificate ignores a new one for the same signing key.
+            identity = keys / "authority_identity_key"
+            create = [] if identity.exists() else ["--create-identity-key"]
+            files = ["-i", str(identity), "-s", f"{keys}/authority_signing_key", "-c", str(certificate)]
+            await _output(["tor-gencert", *create, "--passphrase-fd", "0", "-m", "12", *files], typed=b"none\n")
         match = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(encoding="utf-8"), re.MULTILINE)
         if match is None:
             raise NoTorNetworkError(f"{certificate} contains no fingerprint: remove {self._folder} and start again")
@@ -375,13 +381,14 @@ async def tor_network(
         raise NoTorNetworkError(f"the path {folder} is too long for tor's sockets: use a shorter one")
     folder = folder.absolute()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for attempt in range(_ATTEMPTS):
-        _reset_state(folder)
-        async with AsyncExitStack() as children:
-            net = TorNetwork(folder, relays or profile.relays, children, lead_s + attempt * _LEAD_MORE_S, profile)
-            if await _try_start(net):
-                yield net
-                return
+    with file_lock(folder, busy=NoTorNetworkError(f"a network is already running in {folder}: stop it first")):
+        for attempt in range(_ATTEMPTS):
+            _reset_state(folder)
+            async with AsyncExitStack() as children:
+                net = TorNetwork(folder, relays or profile.relays, children, lead_s + attempt * _LEAD_MORE_S, profile)
+                if await _try_start(net):
+                    yield net
+                    return
     raise NoTorNetworkError(
         f"a relay of the private Tor network missed the directory authority's first vote {_ATTEMPTS} times because "
         "the machine is too busy: try again later"
@@ -407,6 +414,13 @@ async def _try_start(net: TorNetwork) -> bool:
     except _MissedVoteError:
         return False
     return True
+
+
+def _needs_issuing(certificate: Path) -> bool:
+    """Return whether an authority's certificate is missing or expires within _RENEWAL_S."""
+    text = certificate.read_text(encoding="utf-8") if certificate.exists() else ""
+    expiry = re.search(r"^dir-key-expires (.{19})$", text, re.MULTILINE)
+    return expiry is None or datetime.fromisoformat(f"{expiry[1]}Z").timestamp() < time.time() + _RENEWAL_S
 
 
 def _reset_state(folder: Path) -> None:

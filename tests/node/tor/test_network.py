@@ -121,7 +121,7 @@ def tors_of(folder: Path) -> list[int]:
     return pids
 
 
-async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
+async def test_tors_exit_with_parent_and_network_restarts_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
     with tempfile.TemporaryDirectory(prefix="tn") as directory:
         folder = Path(directory)
         command = [sys.executable, "-P", "-m", "node.testbed.tor_network", directory, "--relays", "3"]
@@ -132,16 +132,25 @@ async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
         assert is_private(output["torrc"])
         assert "Testing" not in output["torrc"]  # test mode rotates introduction points every 30 s
         assert len(tors_of(folder)) == 4
+        with pytest.raises(NoTorNetworkError, match="already running"):
+            await torrc_of(folder)
+        assert (folder / "authority" / "cached-consensus").exists()
         running.kill()
         await trio.to_thread.run_sync(running.wait)
         with trio.fail_after(PATIENCE_S):
             while tors_of(folder):
                 await trio.sleep(0.02)  # another process's children can only be polled
-        certificate = folder / "authority" / "keys" / "authority_certificate"
-        expiry = time_of("dir-key-expires", certificate.read_text())
         assert await torrc_of(folder) == output["torrc"]
-        assert time_of("dir-key-expires", certificate.read_text()) > expiry
         assert not tors_of(folder)
+        certificate = folder / "authority" / "keys" / "authority_certificate"
+        signing_key = certificate.with_name("authority_signing_key")
+        old_key = signing_key.read_bytes()
+        certificate.write_text(re.sub(r"dir-key-expires \d{4}", "dir-key-expires 2001", certificate.read_text()))
+        monkeypatch.setattr(TorNetwork, "begin", TorNetwork._certify)
+        async with tor_network(folder, relays=3) as net:
+            assert re.findall(r"v3ident=\w+", net.torrc) == re.findall(r"v3ident=\w+", output["torrc"])
+        assert time_of("dir-key-expires", certificate.read_text()) > datetime.now(UTC)
+        assert signing_key.read_bytes() != old_key
 
 
 def time_of(keyword: str, document: str) -> datetime:
