@@ -72,8 +72,8 @@ def _stop_at_damage(connection: socket.socket, error: DatabaseDamagedError) -> N
     os._exit(0)
 
 
-def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contracts: str) -> None:
-    """Serve requests on the socket with descriptor `fd`."""
+def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contracts: str = ContractSet.RULES_1) -> None:
+    """Serve requests on the socket with descriptor `fd`. A daemon from before rules 2 names no contracts."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the daemon handles Ctrl-C
     spec = ChainSpec(int(chain_id), int(began_s), (), int(slot_s), ContractSet(contracts))
     connection = socket.socket(fileno=int(fd))

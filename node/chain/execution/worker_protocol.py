@@ -15,7 +15,7 @@ def encode_terms(terms: PayloadAttributes) -> list[Any]:
 
 def decode_terms(value: Sequence[Any]) -> PayloadAttributes:
     """Convert plain values back to the attributes that the consensus prescribes for a payload."""
-    parent, slot, seed, recipient, root, grants, payout, siblings, rules = value
+    parent, slot, seed, recipient, root, grants, payout, siblings, *rules = value
     return PayloadAttributes(
         Digest(parent),
         slot,
@@ -25,7 +25,7 @@ def decode_terms(value: Sequence[Any]) -> PayloadAttributes:
         tuple(map(Address, grants)),
         None if payout is None else BlockReward(payout[0], Address(payout[1]), payout[2]),
         tuple(siblings),
-        rules,
+        *rules,  # a daemon from before rules 2 sends none
     )
 
 
