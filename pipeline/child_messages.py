@@ -9,8 +9,8 @@ This module is separate from pipeline.child_channel so that a child need not imp
 
 import json
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, is_dataclass
-from functools import cache, partial
+from dataclasses import dataclass, field
+from functools import cache
 from typing import IO, Annotated, Any, Final, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
 from consensus.encoding import MalformedError, decode, encode
@@ -109,20 +109,24 @@ def _frame_end(unread: bytearray) -> int:
 
 
 def _is_kind(kind: Any, content: Any) -> bool:
-    if is_dataclass(kind):
-        return isinstance(content, dict) and next(iter(kind.__dataclass_fields__)) in content
-    return isinstance(content, list)
+    if issubclass(kind, tuple):
+        return isinstance(content, list)
+    return isinstance(content, dict) and next(iter(_fields(kind))) in content
 
 
 def _build(kind: Callable[..., Message], content: Any) -> Message:
-    given = dict(content) if isinstance(content, dict) else dict(zip(_fields(kind), content, strict=False))
-    values = dict[str, Any]()
-    for name, (read, marker) in _fields(kind).items():
-        if marker is REST:
-            values[name] = read(given if isinstance(content, dict) else content[len(values) :])
-        elif name in given:
-            values[name] = read(given.pop(name))
-    return kind(**values)
+    fields = _fields(kind)
+    if isinstance(content, list):
+        return kind(
+            *[
+                read(content[at:] if marker is REST else content[at])
+                for at, (read, marker) in enumerate(fields.values())
+                if at < len(content) or marker is REST
+            ]
+        )
+    rest = {name: value for name, value in content.items() if name not in fields}
+    given = content | {name: rest for name, (_, marker) in fields.items() if marker is REST}
+    return kind(**{name: read(given[name]) for name, (read, _) in fields.items() if name in given})
 
 
 @cache
@@ -155,4 +159,6 @@ def _reader(hint: Any, where: str) -> Callable[[Any], Any]:
     if origin is tuple:
         read = _reader(arguments[0], where)
         return lambda value: tuple(map(read, checked(list, value)))
-    return partial(_build, hint) if hasattr(hint, "_fields") else field_reader(hint, where)
+    if hasattr(hint, "_fields"):
+        return lambda value: _build(hint, checked(list, value))
+    return field_reader(hint, where)

@@ -1,4 +1,4 @@
-"""House rules: one way to start and enter a Python process, one handover of keys, and one backoff."""
+"""House rules: one way to start, enter and talk to a Python process, one handover of keys, and one backoff."""
 
 import re
 from pathlib import Path
@@ -30,6 +30,24 @@ RULES = {
         r"(?<!def )forbid_leaks\(",
         {"pipeline/programs.py", *PROGRAMS},
         ["forbid_leaks()"],
+    ),
+    "exchange messages with a child through pipeline.child_channel and pipeline.child_messages": (
+        (
+            r"(?s)\A(?=.*\b(?:python_command|enter)\().*?"  # in a module that starts or is a process
+            r"(?:json\.dump\(|(?:\.write|sendall|send_all)\([^\n]*json\.dumps|socketpair\(|stderr\.splitlines\(\)\[-1)"
+        ),
+        {
+            "node/access/desktops/assignment.py",  # the socket of a channel to a process that outlives its parent
+            "node/backup/upkeep_jobs.py",  # its answer to a daemon of 0.4.0
+            "node/testbed/sandbox/__main__.py",  # the details of a sandbox for tests
+            "pipeline/sources/screen.py",  # the answer to a probe, in a released form of varying length
+        },
+        [
+            'sys.stdout.write(json.dumps(result) + "\\n")\nenter(main)',
+            "json.dump(report, sys.stderr)\nenter(main)",
+            "ours, theirs = socket.socketpair()\npython_command(module, theirs.fileno())",
+            "python_command(module)\nreason = done.stderr.splitlines()[-1]",
+        ],
     ),
     "hand keys to a child with node.wallet.child_keys": (
         r"seal_vault\(replace\(.*None\), None\)|open_vault\((bytes\.fromhex|\w+\.read\(\))",

@@ -344,7 +344,7 @@ class Visits:
                         visit.is_waiting = False
                     case GuestWaiting(guest):
                         await self._reports.waiting(visit.device, visit.session, guest)
-                    case VisitSession():
+                    case _:  # the session is sealed
                         nursery.cancel_scope.cancel()
                         return
         raise UnavailableError(f"the recorder has stopped responding, {_UNSEALED}")
