@@ -31,15 +31,15 @@ netsim.rewards -> netsim: findings=evidence
 node -> consensus: timeline=calendar
 node -> node.chain: admitting=registration_pow
 node -> node.commands: known_nodes qr
+node -> node.control: settings_calls
 node -> node.ethereum: abi secp256k1
 node -> node.files: file_changes input=input_files input_files output=output_files output_files
 node -> node.health: lost_files state_catalog
-node -> node.home: config=data_directory layout mounts owner=ownership ownership peer_names settings settings_calls
-    settings_file
+node -> node.home: config=data_directory layout mounts peer_names settings settings_file
 node -> node.net: presence
 node -> node.network_spec: constitution=consensus_rules membership network=network_file
-node -> node.runtime: entrypoint log portability program=entrypoint questions=worker_rpc shutdown startup
-    supervision=supervisor supervisor worker_rpc
+node -> node.runtime: entrypoint log owner=ownership ownership portability program=entrypoint questions=worker_rpc
+    shutdown startup supervision=supervisor supervisor worker_rpc
 node -> node.sessions: naming=id_prefix
 node -> node.sessions.recording: portal_access
 node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner
@@ -137,6 +137,8 @@ node.daemon -> node.daemon.features: chain_features contacts_feature=network_fea
     payout_features payout_request_feature=payout_features search_feature=local_features session_features
 node.daemon -> node.health: upkeep_jobs=upkeep_catalog
 node.health -> node.health: check_sessions=monitor
+node.home -> node.control: settings_calls
+node.home -> node.runtime: ownership
 node.hosting -> node.sharing: invitation messages=protocol receipts=view_receipts
 node.hosting -> node.sharing.clipboards: clipboard=x11_clipboard wayland_clipboard
 node.hosting -> node.sharing.connections: guests
@@ -153,6 +155,7 @@ node.jobs -> node.jobs: command_line=requests
 node.libp2p -> node.libp2p: reception=swarm
 node.libp2p -> node.testbed.doubles: memory=memory_swarm pipes
 node.net -> node.net: telling=event_queue
+node.net -> node.runtime: nursery serving
 node.overlay -> node.overlay: bounded_protobuf=protobufs
 node.overlay -> node.overlay.consensus: agreement claims clocks witness_frames witnessing
 node.overlay -> node.overlay.feeds: advert entries logs pen=own_log ranges reconcile reconcile_frames shelf=log_set

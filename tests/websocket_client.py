@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import trio
 from trio_websocket import WebSocketConnection, wrap_client_stream
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 
 MESSAGE_BYTES = 1 << 26
 """Large enough for a browser's screenshot."""

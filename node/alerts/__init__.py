@@ -23,7 +23,7 @@ from node.exits import reason
 from node.files.failures import clear_failure, report_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
-from node.home.ownership import as_owner
+from node.runtime.ownership import as_owner
 
 SAYS_MAX: Final = 2_000
 KEPT_MAX: Final = 100

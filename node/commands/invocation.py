@@ -60,7 +60,7 @@ def _resolve_last(args: argparse.Namespace, home: data_directory.Home) -> None:
 
 def _work_as_owner(home: data_directory.Home, console: Console) -> None:
     """Switch from root to the data directory's owner, so that the owner can use every file that is created."""
-    from node.home.ownership import become_owner
+    from node.runtime.ownership import become_owner
 
     if (owner := become_owner(home.path)) is not None:
         given = f"; changed the owner of {owner.given} files in it that belonged to root" if owner.given else ""

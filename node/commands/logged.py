@@ -15,7 +15,7 @@ from node.admin_log.details import loggable
 from node.admin_log.unlocked import take_identity
 from node.exits import DONE, NO, CommandError, reason
 from node.home.data_directory import Home
-from node.home.ownership import as_owner
+from node.runtime.ownership import as_owner
 from node.text.console import Console
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from node.control.guest_processes import is_guest_process
 from node.control.schema import check_arguments
 from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.net.serving import HANG_UPS, ConnectionServer
 from node.runtime.log import EventLog
+from node.runtime.serving import HANG_UPS, ConnectionServer
 
 REQUEST_BYTES_MAX: Final = 64 << 20
 """Large enough for the largest manifest that a recorder can produce, in hex."""

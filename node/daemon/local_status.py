@@ -11,7 +11,7 @@ from node.control.server import Request
 from node.exits import ErrorId, UsageError
 from node.health import check_exposure
 from node.health.calls import LeakList, ServiceAddresses, TorSummary
-from node.net.serving import ConnectionServer
+from node.runtime.serving import ConnectionServer
 from node.runtime.supervisor import TaskSupervisor
 from node.sessions.calls import SessionRows, SessionsArguments
 from node.sessions.replicas.progress import SessionProgress

@@ -12,10 +12,10 @@ import trio
 
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.control.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config, check_onion_services, needing_restart
-from node.home.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
 from node.home.settings_file import SettingsEdit, SettingsFollower, settings_version
 from node.runtime.log import EventLog
 from node.transport.setup import settings_needing_tor

@@ -10,7 +10,7 @@ from typing import Final
 
 from node.exits import reason
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
-from node.home.ownership import as_owner
+from node.runtime.ownership import as_owner
 from pipeline import durable
 
 FAILURES_DIRECTORY: Final = "failures"

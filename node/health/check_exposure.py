@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.alerts.findings import Finding
-from node.home import ownership
 from node.home.data_directory import Home
+from node.runtime import ownership
 from node.text.console import shell_word
 
 _TABLES: Final = ("tcp", "tcp6", "udp", "udp6", "raw", "raw6")

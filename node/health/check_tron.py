@@ -12,9 +12,9 @@ from node.alerts.findings import Finding
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
 from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.calls import TRON_CHECK
+from node.runtime.nursery import bare_nursery
 from node.text.console import shell_word
 from node.tron.node_settings import TronNodeSettings, parse_nodes
 from node.tron.nodes.requirements import TronProblem

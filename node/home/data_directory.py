@@ -16,11 +16,11 @@ from typing import Any, Final, cast
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.files.failures import FAILURES_DIRECTORY
 from node.files.state_file import OnDamage, StateFile
-from node.home import mounts, ownership
+from node.home import mounts
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, validate
 from node.home.settings_text import set_values, template
-from node.runtime import portability
+from node.runtime import ownership, portability
 from node.text import value_parsers
 from node.text.console import shell_word
 from pipeline import durable

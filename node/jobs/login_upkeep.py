@@ -10,8 +10,8 @@ from node.backup.upkeep import BACKUP
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.jobs import at_login
-from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.upkeep.declaration import UpkeepCatalog
 from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import UpkeepScheduler

@@ -18,10 +18,10 @@ from node.joining.link import JoinLink, has_link, is_usable, pasted_network, rea
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
 from node.net.contacts import HOUR_MS, MemberContact, with_invited
 from node.net.loopback import Loopback
-from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.membership import joined_network, parse_network_file
 from node.network_spec.network_file import FILE_BYTES_MAX, QR_PREFIX, Carrier, combine, open_terms
+from node.runtime.nursery import bare_nursery
 from node.text.pasted_text import has_prefix
 from node.text.value_parsers import decode_message
 from node.tor.dials import OnionDialer

@@ -27,9 +27,9 @@ from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, YamuxStream
 from node.net.contacts import MemberContact
 from node.net.limits import SwarmLimits
-from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerStream, Swarm
 from node.network_spec.network_file import FILE_BYTES_MAX
+from node.runtime.nursery import bare_nursery
 from pipeline.proofs.manifest import Signed
 
 PROTOCOL: Final = "/lucid/welcome/1"

@@ -18,7 +18,6 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.ethereum.secp256k1 import sign_digest
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.calls import (
@@ -33,6 +32,7 @@ from node.payouts.calls import (
 )
 from node.payouts.recipients import check_on_tron, check_recipient, code_at, known_accounts
 from node.payouts.transaction_review import transaction_problem_on_tron
+from node.runtime.nursery import run_concurrently
 from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient

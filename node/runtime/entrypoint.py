@@ -91,7 +91,7 @@ def as_command_error(error: BaseException, folders: Sequence[Path] = ()) -> Comm
 
 def _ownership_hint(error: OSError, folders: Sequence[Path]) -> str:
     """Return the fix if the error was caused by another user's file in the data directory, else an empty string."""
-    from node.home.ownership import ownership_message
+    from node.runtime.ownership import ownership_message
 
     for folder in folders:
         with suppress(OSError):

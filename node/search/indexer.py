@@ -19,8 +19,8 @@ from node.exits import DONE, UNAVAILABLE, CommandError, explain_os_errors
 from node.files.failures import clear_failure, report_failure, reporting_failure
 from node.files.file_lock import open_lock, try_lock
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.search.index_files import INDEXING, IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.languages import ocr_state
 from node.search.matching import FOLDING

@@ -19,9 +19,9 @@ from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError, UsageError
 from node.health.calls import STATUS, DaemonStatus
 from node.home.data_directory import Home
-from node.net.nursery import run_concurrently
 from node.network_spec.calls import MEMBERS
 from node.network_spec.network_file import Carrier
+from node.runtime.nursery import run_concurrently
 from node.sessions.calls import ANCHORS
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.devnet import Devnet, DevNode, free_port, private_torrc, run_daemon

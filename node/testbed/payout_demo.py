@@ -28,11 +28,11 @@ from node.accounts.calls import REWARDS, RewardsArguments
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
 from node.health.calls import STATUS
-from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
 from node.runtime import entrypoint as program
+from node.runtime.nursery import run_concurrently
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon

@@ -46,7 +46,7 @@ import trio
 from consensus.errors import LucidError
 from node.files.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child

@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 from node.exits import UnavailableError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.interface import ManagedTor, Tor, TorLimits, TorOutdatedError, TorState
 from node.tor.supervisor import NOT_STARTED, open_tor
 

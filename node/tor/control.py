@@ -26,7 +26,7 @@ import trio
 
 from consensus.errors import LucidError
 from node.net.endpoints import BadEndpointError, Endpoint, check_endpoint, connect, format_endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.text.console import shell_word
 from node.tor.onion import Onion, expand, onion_of
 from node.tor.wire import ControlProtocolError, ControlReply, ReplyParser, TorEvent, event_of, line_of, pairs

@@ -18,7 +18,7 @@ import trio
 
 from consensus.backoff import RetryDelays
 from node.net.endpoints import Endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.interface import TorLimits
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion

@@ -22,7 +22,7 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from consensus.records import Size, unpack
 from node.net.endpoints import Endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of
 from node.tor.socks import DialFailedError

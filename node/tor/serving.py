@@ -26,7 +26,7 @@ import trio
 from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.budget import CircuitBudget
 from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl, TorUnresponsiveError
 from node.tor.interface import OnionService, TorLimits

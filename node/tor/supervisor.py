@@ -16,7 +16,7 @@ import trio
 
 from consensus.backoff import RetryDelays, doubled
 from node.net.endpoints import Endpoint, format_endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.control import (
     TorClosedError,
     TorCommandError,

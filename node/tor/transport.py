@@ -18,8 +18,8 @@ import trio
 
 from node.exits import UnavailableError
 from node.net.endpoints import Endpoint, check_endpoint
-from node.net.nursery import bare_nursery
 from node.net.swarm import PeerUnreachableError
+from node.runtime.nursery import bare_nursery
 from node.tor.interface import Tor
 from node.tor.onion import BadOnionError, Onion, parse_onion
 from node.tor.rotation import OnionKeys, RotatingOnion

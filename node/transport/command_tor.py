@@ -17,7 +17,7 @@ from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, Endpoint
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.blocking import wait_bootstrapped
 from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError

@@ -14,7 +14,7 @@ import trio
 
 from consensus.ids import Address
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.responses import OutOfTimeError, SimulationResult

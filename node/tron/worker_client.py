@@ -18,7 +18,7 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError, UsageError
 from node.net.endpoints import Endpoint, format_endpoint
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.runtime.worker_frames import VerbFault, WorkerReply
 from node.runtime.worker_rpc import WorkerClient
 from node.tron.node_settings import is_loopback, parse_nodes

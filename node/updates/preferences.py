@@ -10,7 +10,7 @@ from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.exits import explain_os_errors
 from node.files.state_file import OnDamage, StateFile
-from node.home.ownership import as_owner
+from node.runtime.ownership import as_owner
 from pipeline import durable
 from pipeline.clock import wall_ms
 

@@ -19,9 +19,9 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsFollower
 from node.net.endpoints import Endpoint
-from node.net.nursery import bare_nursery
 from node.runtime.entrypoint import explain
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.text.console import span
 from node.transport.setup import open_exit_socks

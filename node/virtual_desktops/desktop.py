@@ -22,7 +22,7 @@ from Xlib.protocol.event import ClientMessage
 
 from node.control.guest_processes import FRESH_DESKTOP
 from node.exits import UnavailableError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.processes import run_supervised, supervised
 from node.virtual_desktops.restarts import RunSession, keep_running
 from node.virtual_desktops.sandbox.bubblewrap import (

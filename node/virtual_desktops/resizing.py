@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 

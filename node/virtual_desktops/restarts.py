@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from consensus.backoff import RetryDelays
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.text.console import one_line
 from node.virtual_desktops.workspace.root_window import RIGHT_BUTTON, show_notice
 from pipeline.sources.x11.display import NoDisplayError

@@ -8,9 +8,9 @@ from node.accounts import calls as accounts
 from node.backup import calls as backup
 from node.chain import pool_calls as pools
 from node.chain.voting import governance_calls as governance
+from node.control import settings_calls as settings
 from node.control.declaration import DaemonCall
 from node.health import calls as health
-from node.home import settings_calls as settings
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.payouts import calls as payouts

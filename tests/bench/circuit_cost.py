@@ -17,7 +17,7 @@ from typing import Final
 
 import trio
 
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tor.control import TorControl, open_control
 from pipeline.sources.desktop import virtual_display
 from tests.bench import distant_plan as plan

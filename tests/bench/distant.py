@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tor.control import TorControl, open_control
 from node.tor.interface import OnionService, SystemTor
 from node.tor.onion import Onion

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
 from node.tor.supervisor import open_tor

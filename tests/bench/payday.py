@@ -14,7 +14,7 @@ import trio
 
 from consensus.ids import Address, keccak256
 from consensus.rewards.revenue import USDT
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.testbed.sandbox.process import sandbox
 from node.text.amounts import TRX
 from node.tron.outbox import POLL_S

@@ -26,7 +26,7 @@ from node.access.devices import DeviceDesktop
 from node.control.client import short_socket_path
 from node.exits import CommandError, UnavailableError
 from node.joining.checkpoint import require_network
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sessions.open_home import open_store
 from node.sharing.links.link import SECRET_BYTES
 from node.sharing.links.sign_in_messages import encode_ticket, read_ticket

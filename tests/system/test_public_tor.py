@@ -11,7 +11,7 @@ import trio
 
 from node.cli import main
 from node.home.data_directory import Home
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.testbed import club
 from node.testbed.tor_network import PUBLIC
 from node.tor.blocking import wait_bootstrapped

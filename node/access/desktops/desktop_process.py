@@ -34,7 +34,7 @@ with permanent_imports():
     from node.control.client import peer_pid
     from node.exits import CommandError, UnavailableError
     from node.home.data_directory import Home, set_variables
-    from node.net.nursery import bare_nursery
+    from node.runtime.nursery import bare_nursery
     from node.text.console import shell_word
     from node.virtual_desktops import desktop as virtual_desktop
     from node.virtual_desktops.application.command import application_session

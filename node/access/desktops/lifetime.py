@@ -21,7 +21,7 @@ from node.control.client import short_socket_path
 from node.exits import CommandError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home, set_variables, unit_runtime_directory
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.processes import DESKTOP_MARK, reap_orphans
 from pipeline.child_channel import ChildChannel
 from pipeline.clock import wall_ms

@@ -20,10 +20,10 @@ from node.access.devices import REVOKED
 from node.access.visiting.visits import DeviceSession, Visits
 from node.exits import CheckFailedError
 from node.net.http import HttpConnection, HttpRequest, PrefixedStream
-from node.net.nursery import bare_nursery
-from node.net.serving import ConnectionServer
 from node.net.websockets import wrap_server_stream
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
+from node.runtime.serving import ConnectionServer
 from node.sharing.links.gateway_connections import GatewayConnection, GatewayConnections
 from node.sharing.links.link import ACCESS_PATH
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX, VISIT_PATH, SignIn, read_request

@@ -34,9 +34,9 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
-from node.net.serving import BACKLOG
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
+from node.runtime.serving import BACKLOG
 from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket

@@ -11,8 +11,8 @@ from node.access.devices import AccessRecord
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.net.http import NoHttp, send_request
-from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.sharing.links.link import ACCESS_PATH, PORT
 from node.sharing.links.sign_in_messages import SIGN_IN_BYTES_MAX
 from node.tor.interface import OnionService, Tor

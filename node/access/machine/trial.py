@@ -10,7 +10,7 @@ from node.access.desktops.assignment import VirtualDesktops
 from node.access.devices import AccessDevice, DesktopChoice, DeviceDesktop
 from node.exits import CommandError, reason
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 
 TRIAL_S: Final = 90.0
 _SCRIPT: Final = """

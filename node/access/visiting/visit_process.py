@@ -38,8 +38,8 @@ with permanent_imports():
     from node.alerts import Alert, queue_alert
     from node.exits import UnavailableError
     from node.home.data_directory import Home, set_variables
-    from node.net.nursery import bare_nursery
     from node.runtime.log import EventLog
+    from node.runtime.nursery import bare_nursery
     from node.sessions.device_notes import device_note
     from node.sessions.local import LocalSessions
     from node.sessions.recording.disk_space import NoRecordingSpaceError

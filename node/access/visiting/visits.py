@@ -33,8 +33,8 @@ from node.access.visiting.reserve import OWNER_ONLY, RescueReserve
 from node.access.visiting.screen_lock import ScreenLocks
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
-from node.net.serving import BACKLOG
+from node.runtime.nursery import bare_nursery
+from node.runtime.serving import BACKLOG
 from node.sharing.links.link import SECRET_BYTES
 from node.wallet.child_keys import offer_keys
 from node.wallet.vault import Secrets

@@ -30,8 +30,8 @@ from node.chain.mempool import DuplicateTransactionError
 from node.exits import UnavailableError
 from node.net.endpoints import LOCAL_HOSTS
 from node.net.http import HttpConnection
-from node.net.serving import ConnectionServer
 from node.runtime.log import EventLog
+from node.runtime.serving import ConnectionServer
 
 BODY_BYTES_MAX: Final = 5 << 20
 BATCH_MAX: Final = 1_000

@@ -22,7 +22,7 @@ from node.commands.getting_started.init import BACK_UP_KEYS
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, UNAVAILABLE, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.home.ownership import as_owner
+from node.runtime.ownership import as_owner
 from node.text import value_parsers
 from node.text.console import Console, format_time
 from node.wallet.new_home import create_home

@@ -16,7 +16,7 @@ from node.home.settings_file import SettingsFollower
 from node.jobs import start_at_login
 from node.jobs.at_login import ask_at_login, wait_for_logout
 from node.jobs.locked_keys import alert_locked_keys, is_upkeep_running, note_locked_keys
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.text.console import Console
 from node.web.setup.background import BackgroundDaemon
 

@@ -16,11 +16,11 @@ from typing import Final
 
 from consensus.ids import Address, Digest, Network
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING, PayrollPayment
 from node.payouts.batches.chain_state import PAID, RouterState, TokenHolder
 from node.payouts.payrolls.payroll import payment_id
+from node.runtime.nursery import run_concurrently
 from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address

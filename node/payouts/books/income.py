@@ -20,10 +20,10 @@ import trio
 
 from consensus.ids import Address, Digest, Millis, keccak256
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.books.cashbook_page import DESTROYED, CashbookAccount, CashbookPage, CashbookTransfer
 from node.payouts.payrolls.payroll import PeriodSpan
+from node.runtime.nursery import run_concurrently
 from node.text.amounts import format_amount
 from node.text.console import format_time
 from node.tron import routers

@@ -12,7 +12,6 @@ from consensus.ids import Address, Digest, Millis, Network
 from consensus.rewards.revenue import USDT
 from consensus.signing import digest
 from node.exits import CheckFailedError, UsageError
-from node.net.nursery import bare_nursery
 from node.network_spec.network_file import NetworkTerms, period_start, stages_of
 from node.network_spec.payout_config import TETHER, LedgerMode, Payouts, is_real_usdt, ledger_mode
 from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN, PayoutStage, check_successor, last_fee_change
@@ -21,6 +20,7 @@ from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted, check_key, c
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages.double_payment import first_paid_otherwise
 from node.payouts.stages.stage_calls import GO_LIVE, MIGRATE, UPGRADE, StageArguments, StageReview
+from node.runtime.nursery import bare_nursery
 from node.tron import routers
 from node.tron.addresses import format_address, parse
 from node.tron.outbox import TronOutbox

@@ -14,7 +14,7 @@ from consensus.ids import SessionId
 from node.exits import UnavailableError, UsageError
 from node.files.file_changes import watch_writes
 from node.home.layout import Journals
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.recording.journal_lock import is_recording
 

@@ -12,7 +12,7 @@ import trio
 from consensus.ids import SessionId
 from node.files.failures import clear_failure
 from node.home.data_directory import Home
-from node.home.ownership import unreadable_paths
+from node.runtime.ownership import unreadable_paths
 from node.sessions.deletions.queries import DUE, needs_cleanup
 from node.sessions.library import CLEANUP, close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing

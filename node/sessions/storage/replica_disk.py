@@ -18,7 +18,6 @@ from consensus.ids import Digest, NodeId
 from node.exits import UnavailableError, UsageError, reason
 from node.files.failures import clear_failure, load_failures
 from node.home.mounts import missing_mount, unmounted_message
-from node.home.ownership import as_owner
 from node.home.replica_location import (
     REPLICA_LOCATION,
     ReplicaHome,
@@ -28,6 +27,7 @@ from node.home.replica_location import (
     replica_directories,
     save_location,
 )
+from node.runtime.ownership import as_owner
 from node.store.chunks.replicas import MARKER, ReplicaFiles, read_optional, replica_path
 from pipeline import durable
 

@@ -10,7 +10,7 @@ import trio
 from consensus.ids import SessionId
 from node.exits import CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.timestamps.files import TimestampFiles

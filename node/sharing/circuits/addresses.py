@@ -15,7 +15,7 @@ import trio
 
 from consensus.ids import NodeId
 from node.exits import CommandError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.circuits.choice import CANDIDATES, REPLACE_LAST_SPARE_MS
 
 PUBLISH_S: Final = 120.0

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.circuits.messages import PIECE_BYTES, CircuitMessage, CircuitMessageType, read_circuit_message
 from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind, SharingMessageReader
 

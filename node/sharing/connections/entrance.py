@@ -14,7 +14,7 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair, verify
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.circuits.addresses import TemporaryAddresses
 from node.sharing.circuits.bundle import Circuit
 from node.sharing.circuits.messages import FEATURE

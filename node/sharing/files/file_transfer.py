@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 import trio
 
 from consensus.errors import LucidError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.protocol import PIECE_BYTES, BadMessageError, SharingMessage, SharingMessageKind, SharingMessageReader
 
 IN_FLIGHT_MAX: Final = 4 << 20

@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.files.file_transfer import (
     CANCELLED,
     GOODBYE_S,

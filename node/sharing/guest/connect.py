@@ -14,8 +14,8 @@ from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.control.declaration import DaemonCall
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.data_directory import Home, display
-from node.net.nursery import bare_nursery
 from node.network_spec.membership import no_network_error
+from node.runtime.nursery import bare_nursery
 from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.guest.link_guest import ADVICE, LinkConnector, LinkVisit, open_temporary_circuit, sign_in
 from node.sharing.guest.rdp_guest import RdpVisit

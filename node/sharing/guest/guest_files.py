@@ -34,7 +34,7 @@ from blake3 import blake3
 
 from node.exits import CommandError, UnavailableError
 from node.net.http import HttpConnection, HttpRequest, NoHttp
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.files.file_transfer import (
     CANCELLED,
     LOST,

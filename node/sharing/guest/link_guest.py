@@ -13,8 +13,8 @@ from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError
 from node.net.http import NoHttp, send_request
-from node.net.nursery import bare_nursery
 from node.net.websockets import wrap_client_stream
+from node.runtime.nursery import bare_nursery
 from node.sharing.calls import ConsentArguments
 from node.sharing.guest.silence import SilenceLimit, WatchedStream
 from node.sharing.guest.viewer import Visit

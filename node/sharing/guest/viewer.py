@@ -24,10 +24,10 @@ from consensus.ids import Network
 from node.control.declaration import DaemonCall
 from node.exits import CheckFailedError, CommandError
 from node.net.http import HttpConnection, NoHttp, PrefixedStream
-from node.net.nursery import bare_nursery
-from node.net.serving import ConnectionServer
 from node.net.websockets import wrap_server_stream
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
+from node.runtime.serving import ConnectionServer
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
 from node.sharing.circuits.messages import FEATURE

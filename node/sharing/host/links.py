@@ -7,7 +7,7 @@ import trio
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.home.data_directory import Home
-from node.net.serving import BACKLOG
+from node.runtime.serving import BACKLOG
 from node.sharing.connections.entrance import Entrance
 from node.sharing.connections.guest_list import GuestState
 from node.sharing.host.device_visit import DeviceVisit

@@ -27,7 +27,7 @@ from Xlib.protocol import rq
 
 from consensus.ids import Millis, NodeId
 from node.exits import UnavailableError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.connections.guests import Guest, GuestRefusedError
 from node.sharing.input.input_queue import AGE_MAX_S

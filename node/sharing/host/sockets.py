@@ -11,8 +11,8 @@ from node.control.client import short_socket_path
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.home.data_directory import Home
-from node.net.serving import ConnectionServer
 from node.runtime.log import EventLog
+from node.runtime.serving import ConnectionServer
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 from node.sharing.host.calls import (
     DESCRIBE,

@@ -9,7 +9,7 @@ import trio
 
 from node.control.client import ask
 from node.exits import CommandError
-from node.net.serving import BACKLOG
+from node.runtime.serving import BACKLOG
 from node.sharing.calls import RENEW, RenewArguments
 from node.sharing.circuits.addresses import Announce
 from node.sharing.connections.entrance import Entrance

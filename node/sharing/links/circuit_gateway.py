@@ -11,10 +11,10 @@ import trio
 from trio_websocket import ConnectionClosed, HandshakeError
 
 from node.net.http import HttpConnection, HttpRequest, PrefixedStream
-from node.net.nursery import bare_nursery
-from node.net.serving import ConnectionServer
 from node.net.websockets import wrap_server_stream
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
+from node.runtime.serving import ConnectionServer
 from node.sharing.circuits.bundle import Circuit
 from node.sharing.circuits.messages import CircuitMessageType, read_circuit_message
 from node.sharing.connections.entrance import Entrance

@@ -19,7 +19,7 @@ import trio
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.net.http import HttpConnection, HttpRequest
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.connections.entrance import Entrance, recording_notice, serve_guest
 from node.sharing.connections.guest_list import GuestState
 from node.sharing.connections.guests import GuestRefusedError, LinkGuest

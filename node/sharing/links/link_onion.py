@@ -12,7 +12,7 @@ from node.control.client import ask
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.calls import LINK, RENEW, LinkArguments, RenewArguments
 from node.sharing.links.link import PORT
 from node.tor.external import ExternalTor

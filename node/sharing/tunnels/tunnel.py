@@ -9,7 +9,7 @@ import trio
 
 from node.control.declaration import DaemonCall
 from node.exits import CommandError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.calls import VISIT, VisitArguments
 from node.sharing.invitation import Invitation
 

@@ -19,8 +19,8 @@ import trio
 
 from node.exits import CommandError, UnavailableError
 from node.net.http import HttpConnection, HttpRequest, NoHttp
-from node.net.serving import ConnectionServer
 from node.runtime.log import EventLog
+from node.runtime.serving import ConnectionServer
 from node.testbed.sandbox.blocks import FAUCET, SOLID_AFTER, Sandbox
 from node.testbed.sandbox.events import EventApi
 from node.testbed.sandbox.fronts import CLOSED, HISTORY_QUERIES, KEY_HEADER, SOLID_ENDPOINTS, Front

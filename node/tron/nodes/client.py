@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError
 from node.net.endpoints import Endpoint
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tor.http import HttpClient
 from node.tron import responses
 from node.tron.addresses import PREFIX

@@ -12,7 +12,7 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tron.nodes.requirements import NodeCheck, TronProblem
 from node.tron.nodes.scan_progress import ScanProgress, name_scan
 from node.tron.responses import (

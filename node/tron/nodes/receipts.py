@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consensus.ids import Digest, Millis
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tron import responses
 from node.tron.nodes.chain_reader import BlocksPrunedError, ChainReader
 from node.tron.nodes.connection import ApiClosedError, TronConnection

@@ -13,7 +13,7 @@ from typing import Final
 import trio
 
 from node.exits import UnavailableError
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.restarts import RunSession
 
 OVERFULL: Final = -signal.SIGXFSZ

@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
 from node.virtual_desktops.application.runs import OVERFULL
 from pipeline.sources.x11.display import NoDisplayError

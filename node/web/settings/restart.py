@@ -6,9 +6,9 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.control.settings_calls import PENDING_SETTINGS, RESTART
 from node.exits import CommandError
 from node.home.settings import SETTINGS
-from node.home.settings_calls import PENDING_SETTINGS, RESTART
 from node.home.settings_file import settings_stamp
 from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Authenticated

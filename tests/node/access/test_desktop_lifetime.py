@@ -14,7 +14,7 @@ from node.access.devices import DeviceDesktop, editing
 from node.access.managing.actions import revoke_device, turn_off
 from node.control.client import peer_pid
 from node.files.file_lock import file_lock
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from tests.node.access.machine import add, new_home
 from tests.system.waiting import awaited
 

@@ -14,8 +14,8 @@ from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.listening.listener import _control
 from node.access.visiting import visits
 from node.cli import main
-from node.net.nursery import bare_nursery
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.host.takeover import takeover_reason
 from node.sharing.protocol import SharingMessageKind as Kind

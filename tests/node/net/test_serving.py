@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from node.net.serving import ConnectionServer
 from node.runtime.log import EventLog, ListenerLog
+from node.runtime.serving import ConnectionServer
 
 
 class ExhaustedListener(trio.abc.Listener[trio.SocketStream]):

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from consensus.rewards.revenue import USDT
-from node.net.nursery import run_concurrently
 from node.payouts.multisig.reclaiming import advise_reclaim
+from node.runtime.nursery import run_concurrently
 from node.text.amounts import format_amount
 from node.text.value_parsers import dollars
 from node.tron import routers

@@ -20,12 +20,12 @@ from node.control.server import ControlServer
 from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.multisig.transaction_files import read_transaction, sign_transaction
 from node.payouts.multisig.treasury import multisig_permissions
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.runtime.log import EventLog
+from node.runtime.nursery import run_concurrently
 from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS
 from node.testbed.sandbox.process import sandbox

@@ -8,11 +8,11 @@ import pytest
 
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError
-from node.net.nursery import run_concurrently
 from node.payouts.batches import paid_elsewhere
 from node.payouts.batches.batch import net
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.send_problems import read_problems
+from node.runtime.nursery import run_concurrently
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.responses import OutcomeState
 from tests.node.payouts.payer import AUTHOR, INCOME, PEOPLE, SIGNERS, FixedPayroll, paying, sending

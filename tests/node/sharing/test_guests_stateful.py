@@ -13,7 +13,7 @@ import trio
 from hypothesis import Phase, given, note, seed, settings
 from hypothesis import strategies as st
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.sharing.connections import entrance, guest_list
 from node.sharing.connections.guest_list import GuestList, ListedGuest
 from node.sharing.files import file_transfer

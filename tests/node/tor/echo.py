@@ -6,7 +6,7 @@ from pathlib import Path
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from tests.system.waiting import PATIENCE_S
 
 

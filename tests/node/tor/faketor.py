@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 
 COOKIE: Final = bytes(range(32))
 NONCE: Final = bytes(range(100, 132))

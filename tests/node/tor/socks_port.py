@@ -7,7 +7,7 @@ from pathlib import Path
 
 import trio
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 
 Serve = Callable[[trio.SocketStream], Coroutine[None, None, None]]
 

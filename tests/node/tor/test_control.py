@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.tor.control import (
     COLLISION,
     TorClosedError,

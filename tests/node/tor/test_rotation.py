@@ -14,7 +14,7 @@ import trio.testing
 
 from consensus.ids import Millis
 from consensus.records import pack, unpack
-from node.net.nursery import bare_nursery
+from node.runtime.nursery import bare_nursery
 from node.testbed.doubles.loopback_tor import LoopbackOnions
 from node.tor.interface import Tor
 from node.tor.onion import Onion, onion_of

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings_file import parse_setting
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tron.node_settings import parse_node
 from node.tron.nodes.connection import _ALLOWED
 from node.tron.nodes.pacing import RequestPacer

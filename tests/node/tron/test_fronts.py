@@ -12,9 +12,9 @@ from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UnavailableError, UsageError
 from node.health.check_tron import tron_nodes
 from node.home.data_directory import Home
-from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Mode
+from node.runtime.nursery import run_concurrently
 from node.testbed.devnet import create_nodes, run_daemon
 from node.testbed.payout_demo import TIMING
 from node.testbed.sandbox.blocks import MAINNET_HEIGHT

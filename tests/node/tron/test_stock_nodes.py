@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from consensus.ids import Digest, Millis
 from node.exits import UnavailableError
-from node.net.nursery import run_concurrently
+from node.runtime.nursery import run_concurrently
 from node.tor.http import HttpError
 from node.tron.nodes.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import Outcome, OutcomeState
