@@ -127,8 +127,9 @@ def test_overlay_channels_match_architecture_page() -> None:
     assert [row[0].strip("`") for row in table(ARCHITECTURE, "Channel")] == [*Channel]
 
 
-def test_import_layers_match_architecture_page() -> None:
+def test_groups_of_packages_match_architecture_page() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
-    (layers,) = [contract["layers"] for contract in contracts if "node.cli" in contract.get("layers", ())]
-    enforced = [[str(number), f"`{name}`"] for number, layer in enumerate(layers, 1) for name in layer.split(" | ")]
-    assert [row[:2] for row in table(ARCHITECTURE, "Layer")] == enforced
+    (layers,) = [contract["layers"] for contract in contracts if contract.get("containers") == ["node"]]
+    picture = ARCHITECTURE.partition("┌")[2].partition("└")[0]
+    groups = [sorted(re.findall(r"\w+", group.partition("\n")[2])) for group in picture.split("├")]
+    assert groups == [sorted(layer.split(" : ")) for layer in layers]
