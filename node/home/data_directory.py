@@ -125,7 +125,7 @@ class Home:
     upkeep_lock = _HomePath("upkeep.lock")
     """The file that is locked by the process that runs upkeep (node/upkeep/hosting)."""
     agreements = _HomePath("agreements")
-    """Directory of the reconnect grants that this node has given and received (node/sharing/reconnecting/agreements)."""
+    """Directory of the reconnect grants that this node has given and received."""
     access = _HomePath("access")
     """The address for unattended access, and the devices that may use it (node/access/devices)."""
     access_local = _HomePath("access.local")

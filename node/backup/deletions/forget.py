@@ -8,6 +8,7 @@ from node.backup.deletions.prune import Pruner
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
+from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.marker import DestinationKey, identify, recognize
 from node.backup_destinations.paths import BackupPaths
@@ -62,10 +63,7 @@ def forget(
             kept = list[str]()
             before_count = len(catalog.names())
             for snapshot in (candidate for candidate in older if before is not None and candidate.copy.at < before):
-                # Earlier releases name a snapshot by the full second that follows it.
-                is_named = (
-                    before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
-                )
+                is_named = _is_named_by_time(snapshot, before, known)
                 if force or is_named or pruner.coverage.compare(snapshot.series, snapshot.copy).is_covered:
                     going.add(snapshot.name)
                 else:
@@ -86,6 +84,11 @@ def forget(
             known.forget_others(catalog.readable)
             kept += _sweep(pruner, store, affected, forced=series if force else unreadable)
     return ForgetResult(before_count - len(catalog.names()), tuple(kept))
+
+
+def _is_named_by_time(snapshot: StoredSnapshot, before: Millis | None, known: DestinationCache) -> bool:
+    """Earlier releases name one of this node's snapshots by the full second that follows it."""
+    return before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
 
 
 def _sweep(
