@@ -73,7 +73,7 @@ node.backup -> node.backup_destinations: cache destination=marker known=cache kn
     receipts=registry repository series=repository
 node.backup -> node.objectstore: places=backends s3
 node.backup.checks -> node.backup.checks: due=results repair=restore_test traffic=restore_test
-node.backup.deletions -> node.backup.deletions: freeing=prune
+node.backup.deletions -> node.backup.deletions: freeing=prune restoring=restorable_rows
 node.backup.destinations -> node.backup: passphrase
 node.backup.destinations -> node.backup.deletions: reserve=eraser
 node.backup.destinations -> node.backup.runs: rotation

@@ -13,7 +13,7 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from node.backup.calls import IMPORT_RECORDS
-from node.backup.deletions.restoring import read_for_restore
+from node.backup.deletions.restorable_rows import read_for_restore
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator, create_parents
 from node.backup.restores.session_rows import MissingRows

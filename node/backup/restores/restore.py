@@ -19,7 +19,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
-from node.backup.deletions.restoring import RestorableSnapshot, read_for_restore
+from node.backup.deletions.restorable_rows import RestorableSnapshot, read_for_restore
 from node.backup.restores.target import check_vault, prepare_target
 from node.backup.runs.recordings import FaultReport
 from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key

@@ -46,7 +46,7 @@ def list_snapshots(
     args: argparse.Namespace, home: Home, console: Console, store: ObjectStore, keys: Callable[[], Secrets]
 ) -> Report:
     """List the snapshots at the destination."""
-    from node.backup.deletions.restoring import restored_counts
+    from node.backup.deletions.restorable_rows import restored_counts
 
     del home, keys
     opened = open_or_list_backups(args, store, console)
