@@ -3,7 +3,7 @@
     device ══ tor ══ listener ── gateway: signs in, then relays ══ visit process: `share`, for one sealed session
                          └────── desktop process: one device's virtual desktop, which outlives its visits
 
-The listener waits for months, so it loads no code for recording or for displays. The owner's actions change
+The listener waits for months, so it leaves recording and displays to its children. The owner's actions change
 files, and then ask the listener to apply them.
 
     listening/   the listener, its address and the sign-in      managing/   the owner's actions and overview

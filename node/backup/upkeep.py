@@ -63,6 +63,12 @@ def _check(scope: CheckScope, context: JobContext) -> UpkeepOutcome:
 
 
 BACKUP_LANE: Final = "backup"
+
+
+def _on_request(_inputs: TriggerInputs) -> None:
+    return None
+
+
 BACKUP: Final = UpkeepJob(
     "backup",
     "the backup",
@@ -84,10 +90,15 @@ ERASURE: Final = UpkeepJob(
     patience_ms=14 * DAY_MS,
 )
 DRILL: Final = UpkeepJob(
-    "drill", "the restore test", BACKUP_LANE, partial(_check, CheckScope.SAMPLE), probe=BACKUP_DISKS
+    "drill", "the restore test", BACKUP_LANE, partial(_check, CheckScope.SAMPLE), _on_request, probe=BACKUP_DISKS
 )
 FULL_DRILL: Final = UpkeepJob(
-    "full_drill", "the full restore test", BACKUP_LANE, partial(_check, CheckScope.FULL), probe=BACKUP_DISKS
+    "full_drill",
+    "the full restore test",
+    BACKUP_LANE,
+    partial(_check, CheckScope.FULL),
+    _on_request,
+    probe=BACKUP_DISKS,
 )
 READ_BACK: Final = UpkeepJob(
     "read_back",

@@ -1,1 +1,1 @@
-"""The data directory: its layout, settings and ownership."""
+"""The data directory: its layout, its settings and its disks."""

@@ -14,6 +14,6 @@ class LossCheck:
     find: Callable[[Home], Iterator[str]]
     """Describes each loss with its remedy."""
     is_restorable: bool = True
-    """Whether an earlier snapshot may repair the loss. That is assumed with `as_damage`."""
+    """Whether an earlier snapshot may repair the loss, so that none is pruned. That is assumed with `as_damage`."""
     as_damage: OnDamage | None = None
     """Set if the loss is reported like a damaged file with this response."""

@@ -100,8 +100,8 @@ class UpkeepJob:
     lane: str
     """The jobs of one lane need the same lock, so they take turns. Lanes never wait for each other."""
     run: Callable[[JobContext], UpkeepOutcome]
-    trigger: Callable[[TriggerInputs], object] = lambda _inputs: None
-    """Returns a value whose text changes when there is new work, or None if the job runs only on request."""
+    trigger: Callable[[TriggerInputs], object]
+    """Returns a value whose text changes when there is new work, or None while the job runs only on request."""
     needs_keys: bool = True
     probe: DiskProbe[Any] | None = None
     """The job waits for its first result, and has it repeated after each run."""
