@@ -275,13 +275,15 @@ node.words -> node.commands.library: deleting=delete proofs=verify sessions
 node.words -> node.commands.money: money=payout
 node.words -> node.commands.operation: networks=network running=run
 node.words -> node.commands.storage: keys stores=store
+pipeline -> node.virtual_desktops: desktop=x_server
 pipeline -> pipeline: breaks=pauses
 pipeline -> pipeline.proofs: archive bundle manifest
 pipeline -> pipeline.sealing: chunk journal recovery replica restore seal sealed=sealed_file writer
-pipeline -> pipeline.sources: capture desktop testcard
+pipeline -> pipeline.sources: capture testcard
 pipeline -> pipeline.sources.activity: audit
 pipeline -> pipeline.video: fmp4 playback
 pipeline.proofs -> pipeline.proofs: handover=handover_record
+pipeline.sources -> node.virtual_desktops: desktop=x_server
 pipeline.sources -> pipeline.sources: grabbers=screen
 pipeline.sources -> pipeline.sources.activity: audit audit_buffer audit_programs audit_trace audit_wayland=audit
 pipeline.sources -> pipeline.sources.encoding: cells encoders ffmpeg frame_buffer library_encoder motion=frame_buffer

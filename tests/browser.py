@@ -18,8 +18,8 @@ from typing import Any, Final
 import trio
 from trio_websocket import WebSocketConnection
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S, awaited, within
 from tests.websocket_client import websocket

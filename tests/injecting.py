@@ -13,7 +13,7 @@ import trio
 from node.sharing.input.events import InputRefusedError, parse_actions
 from node.sharing.input.input_queue import BATCH_KEYS
 from node.sharing.input.x11_input import X11InputInjector
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.keyboards import SHORTCUTS, Keyboard, Receiver, receiver
 from tests.system.waiting import PATIENCE_S, wait_blocking
 

@@ -153,7 +153,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
 ENVIRONMENT: Final = (
     "node/home/data_directory.py",
     "node/testbed/demo.py",
-    "pipeline/sources/desktop.py",  # X clients find the cookie file only through XAUTHORITY
+    "node/virtual_desktops/x_server.py",  # X clients find the cookie file only through XAUTHORITY
     "pipeline/sources/x11/display.py",  # for the same reason
     "pipeline/sources/wayland.py",  # Wayland clients find their session only through the environment
 )
@@ -318,7 +318,7 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
                 yield "names a file of LMDB's: ask node/store"
         case ast.Attribute(attr="flock" | "lockf") | ast.alias(name="flock" | "lockf"):
             # The pipeline cannot import `node`, and this lock of its own is only a sign for systemd-tmpfiles.
-            if path not in {"node/files/file_lock.py", "pipeline/sources/desktop.py"}:
+            if path not in {"node/files/file_lock.py", "node/virtual_desktops/x_server.py"}:
                 yield "locks a file itself: use node/files/file_lock.py"
         case ast.BinOp(left=ast.Call(func=ast.Attribute(value=ast.Name(id="time"), attr="time" | "time_ns"))):
             if path != "pipeline/clock.py" and isinstance(item.op, ast.Mult | ast.Div | ast.FloorDiv):

@@ -10,7 +10,7 @@ from typing import Any
 
 import trio
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import open_display
 from tests.browser import BY_ID, Browser, driven, firefox
 from tests.system.waiting import awaited

@@ -13,10 +13,10 @@ from PIL import Image, ImageGrab
 
 from node.control.client import stop_daemon
 from node.home.data_directory import Home
+from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import unlock_home
 from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.conftest import private_network

@@ -225,8 +225,8 @@ def screen(wanted: str | None, home: Home) -> Iterator[Finding]:
     import trio
 
     from node.health.check_portal import check_portal
+    from node.virtual_desktops.x_server import NoDisplayError
     from pipeline.sources.capture import CaptureUnavailableError, PortalRequiredError, screen_size
-    from pipeline.sources.desktop import NoDisplayError
 
     name = wanted or display()
     if name is None:

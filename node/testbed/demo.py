@@ -36,12 +36,12 @@ from node.store.reading import has_store, read_only
 from node.testbed.cli_runner import ask_in_thread, command, run_command, sealing_signal
 from node.testbed.devnet import POLL_S, Devnet, devnet
 from node.text.console import Console, clock, size
+from node.virtual_desktops.x_server import NoDisplayError, virtual_display
 from pipeline.child import child
 from pipeline.programs import enter, python_command
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.manifest import Chunk
 from pipeline.session import cause
-from pipeline.sources.desktop import NoDisplayError, virtual_display
 from pipeline.stream import Stream
 
 RUN: Final = Path(__file__).parents[2] / ".run"

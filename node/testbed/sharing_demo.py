@@ -35,10 +35,10 @@ from node.testbed.devnet import POLL_S, devnet
 from node.testbed.tor_browser import browser_command
 from node.testbed.tor_network import tor_network
 from node.text.console import Console, shell_word
+from node.virtual_desktops.x_server import NoDisplayError, virtual_display
 from pipeline.child import child
 from pipeline.programs import enter
 from pipeline.session import cause
-from pipeline.sources.desktop import NoDisplayError, virtual_display
 
 SCREEN: Final = (1280, 720)
 INVITED: Final = "lucid-node connect "

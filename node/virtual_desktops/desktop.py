@@ -35,9 +35,9 @@ from node.virtual_desktops.sandbox.bubblewrap import (
 from node.virtual_desktops.sandbox.guest_folders import GuestFolders
 from node.virtual_desktops.workspace.root_window import paint
 from node.virtual_desktops.workspace.session_script import SESSION_SCRIPT, settings_arguments
+from node.virtual_desktops.x_server import speaker_socket
 from pipeline.child import Child
 from pipeline.sources.activity.audit_trace import DesktopTrace
-from pipeline.sources.desktop import speaker_socket
 from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import install_command

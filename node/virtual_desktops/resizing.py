@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from node.runtime.nursery import bare_nursery
-from pipeline.sources.desktop import resize_display, virtual_display
+from node.virtual_desktops.x_server import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 
 FRESH_SIZE: Final = (1280, 720)

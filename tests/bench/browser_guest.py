@@ -17,8 +17,8 @@ from Xlib import X
 from Xlib.ext import xtest
 
 from node.testbed.tor_browser import browser_command
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.bench.desk import MARKER, SIDE, SQUARES
 from tests.bench.remotes import LOOK_S, ScreenGuest, add_reading
 from tests.browser import Firefox

@@ -19,7 +19,7 @@ import trio
 
 from node.runtime.nursery import run_concurrently
 from node.tor.control import TorControl, open_control
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.bench import distant_plan as plan
 from tests.bench.browser_guest import TorBrowser, tor_browser
 from tests.bench.distant_guests import THIS, make_home, sharing

@@ -21,8 +21,8 @@ from node.sharing.links.websocket_stream import WebSocketStream
 from node.testbed.tor_network import TorNode
 from node.tor.interface import OnionService, SystemTor
 from node.tor.supervisor import open_tor
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.bench.browser_guest import PageGuest, TorBrowser, tor_browser
 from tests.bench.line import SharedLine, listening_at
 from tests.bench.novnc import NOVNC, PAGE

@@ -30,7 +30,7 @@ from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.bench.browser_guest import TorBrowser, tor_browser
 from tests.bench.circuit_cost import VISITS, CostRow, measure_cost, print_cost
 from tests.bench.distant import DistantResult, measure_distant, print_distant

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import trio
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.bench.desk import LOADS
 from tests.bench.measure import spread, table
 

@@ -22,8 +22,8 @@ import trio
 from Xlib import XK, X
 from Xlib.ext import xtest
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, band_top, decode_band
 from tests.reservations import free_port

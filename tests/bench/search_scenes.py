@@ -14,8 +14,8 @@ from typing import Final
 import trio
 
 from node.home.data_directory import Home
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.bench.office import SEED
 from tests.bench.office_work import HEIGHT, WIDTH, Office
 from tests.browser import driven

@@ -24,8 +24,8 @@ from typing import Any, Final
 
 import trio
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import table

@@ -25,9 +25,9 @@ from node.home.data_directory import Home
 from node.sharing.invitation import Invitation, read
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageKind, SharingMessageReader
 from node.testbed.cli_runner import command
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.proofs.manifest import consent
-from pipeline.sources.desktop import virtual_display
 from pipeline.video.boxes import picture_of
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 from tests.bench.desk import SIDE, SQUARES, band_top

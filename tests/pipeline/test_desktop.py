@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.virtual_desktops.x_server import NoDisplayError, virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import NoDisplayError, virtual_display
 from pipeline.sources.x11.display import screen_size
 
 LIMIT_S = 20

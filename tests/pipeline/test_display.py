@@ -11,8 +11,8 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.virtual_desktops.x_server import x_server
 from pipeline.child import child
-from pipeline.sources.desktop import x_server
 from pipeline.sources.x11.display import (
     COOKIE,
     FAMILY_LOCAL,

@@ -6,7 +6,7 @@ import pytest
 from Xlib import X
 from Xlib.ext import xtest
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.viewport import CaptureTarget, Viewport
 

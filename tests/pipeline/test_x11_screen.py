@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from Xlib import X, Xcursorfont
 
-from pipeline.sources.desktop import x_server
+from node.virtual_desktops.x_server import x_server
 from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.source import Picture
 from pipeline.sources.x11.display import open_display

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import trio
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.testcard import read_clock
 from tests.fork_server import real_starts
 from tests.system.cards import card

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import typed
 from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S

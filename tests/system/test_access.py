@@ -17,10 +17,10 @@ from node.sharing.connections.guest_rights import Level
 from node.sharing.links.link import read_link
 from node.testbed.cli_runner import command
 from node.tor.socks import DialFailedError, dial_onion
+from node.virtual_desktops.x_server import virtual_display
 from node.wallet.sign_in_factors import code_at
 from pipeline.child import child
 from pipeline.clock import wall_ms
-from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import add, alerts, new_home, running
 from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed

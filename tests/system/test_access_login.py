@@ -11,7 +11,7 @@ from node.access.visiting import visits
 from node.exits import CheckFailedError
 from node.sessions.recording.portal_access import token_file
 from node.sharing.protocol import SharingMessageKind as Kind
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import authority
 from tests.desktops.fake import fake_gnome
 from tests.desktops.real.gnome import real_gnome

@@ -5,7 +5,7 @@ import json
 import pytest
 import trio
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import typed
 from tests.system.links import folder, unused_home, watch
 from tests.system.programs import program

@@ -14,8 +14,8 @@ from node.sharing.links.link import FINGERPRINT_BYTES, Link, read_link
 from node.sharing.protocol import SharingMessageKind
 from node.tor.onion import onion_of
 from node.tor.reachability import Reachability
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.proofs.rights import CONTROL, Right
-from pipeline.sources.desktop import virtual_display
 from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness
 from tests.node.sharing.owner_prompts import arrive, asked, no_session_bus, viewed
 from tests.system.indicator import click_button, indicator, until_marked

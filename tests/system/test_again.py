@@ -16,7 +16,7 @@ from node.network_spec.network_file import Carrier
 from node.sharing.protocol import SharingMessageKind
 from node.testbed.cli_runner import command
 from node.testbed.devnet import DevNode, devnet
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import connected, typed
 from tests.system.programs import Program, program
 from tests.system.waiting import PATIENCE_S, within

@@ -11,8 +11,8 @@ import pytest
 import trio
 from web3 import HTTPProvider, Web3
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.proofs.archive import entries
-from pipeline.sources.desktop import virtual_display
 from tests.reservations import free_port
 from tests.system.homes import Homes, Reply, poll_until, typed, verified_as_final
 from tests.system.waiting import awaited

@@ -6,7 +6,7 @@ import av
 import pytest
 
 from node.sessions.recording.recorder import DesktopOptions
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.stream import Stream
 from tests.system.screens import recording
 

@@ -19,10 +19,10 @@ from Xlib import X
 from Xlib.display import Display
 
 from consensus.ids import Millis
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources.activity.audit import _AuditSender, audit
 from pipeline.sources.activity.audit_buffer import key_class
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.stream import Fragment, Gap, Piece
 from tests.reservations import free_display

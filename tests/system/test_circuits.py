@@ -12,7 +12,7 @@ from node.access.managing.actions import turn_off
 from node.home.data_directory import Home
 from node.sessions.recording.pause_control import screen_recorders
 from node.tor.control import open_control
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.bench.browser_guest import tor_browser
 from tests.bench.distant_guests import THIS, make_home, running, sharing
 from tests.system.homes import typed

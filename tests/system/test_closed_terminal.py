@@ -9,7 +9,7 @@ import pytest
 
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import connected, typed, typed_here
 from tests.system.terminals import started
 

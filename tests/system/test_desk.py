@@ -9,8 +9,8 @@ import trio
 from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed

@@ -18,8 +18,8 @@ from node.health.status import failed_work
 from node.home.data_directory import Home, launcher_page
 from node.sharing.indicator.view import ARMING_S
 from node.text.console import Console
+from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import create_home
-from pipeline.sources.desktop import virtual_display
 from tests.system import notifications
 from tests.system.autostart import autostart, exit_code, home
 from tests.system.homes import typed_here

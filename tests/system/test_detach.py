@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from node.home.data_directory import Home
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.fork_server import real_starts
 from tests.system.homes import command, typed
 from tests.system.links import folder, unused_home

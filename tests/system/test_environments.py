@@ -18,9 +18,9 @@ from node.tor.interface import UNREACHABLE_ADVICE, ManagedTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport
 from node.transport.setup import tor_mode
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources import sound
-from pipeline.sources.desktop import virtual_display
 from tests.node.tor.conftest import private_tor
 from tests.released.archives import check_out_program, unpack_program
 from tests.system.waiting import PATIENCE_S, awaited

@@ -15,8 +15,8 @@ import trio
 
 from node.access.desktops.sandbox import desktop_files
 from node.access.devices import load_record
+from node.virtual_desktops.x_server import virtual_display, x_server
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display, x_server
 from tests.node.access.application_guest import ENTER, RESTART, visiting
 from tests.node.access.machine import PASSWORD, alerts, logged, new_home
 from tests.node.access.visits import processes_with, verified

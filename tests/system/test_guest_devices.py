@@ -10,8 +10,8 @@ from PIL import Image
 from Xlib import XK
 
 from node.virtual_desktops.workspace.root_window import paint
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.monitors import Monitor
 from tests.system.link_guest import LIVE, visiting
 from tests.system.waiting import awaited, within

@@ -16,8 +16,8 @@ from node.sharing.indicator.hotkey import KEYS
 from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Choices, Pointer, SharedArea
 from node.sharing.input.wayland_input import WaylandInputInjector
 from node.virtual_desktops import canvas
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from tests.injecting import play
 from tests.system.indicator import (

@@ -7,7 +7,7 @@ import trio
 
 from node.sharing.indicator import DesktopView, Question, view
 from node.sharing.indicator.view import CONFIRMATION, REQUEST, Choices
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.indicator import click_button, owner_desktop
 from tests.system.notifications import SERVER, click_notification, dunst, private_bus, until_displayed
 from tests.system.waiting import awaited

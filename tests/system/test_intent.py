@@ -11,8 +11,8 @@ import trio
 
 from node.sharing.input.input_stream import RESUME_S
 from node.testbed.cli_runner import command
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator

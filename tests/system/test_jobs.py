@@ -14,8 +14,8 @@ import trio
 
 from node.home.data_directory import Home
 from node.sharing.links.link import read_link
+from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
-from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.node.web.clients import csrf_of

@@ -10,7 +10,7 @@ from PIL import ImageColor
 
 from node.control.client import answers, stop_daemon
 from node.home.data_directory import Home
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code

@@ -10,9 +10,9 @@ import trio
 from node.control.client import answers, ask, stop_daemon
 from node.home.data_directory import Home
 from node.jobs.directory import current_jobs, stored_jobs
+from node.virtual_desktops.x_server import virtual_display
 from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.reservations import free_port

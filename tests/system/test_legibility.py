@@ -7,7 +7,7 @@ import pytest
 import trio
 from Xlib import X
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import RedactionRules

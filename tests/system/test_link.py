@@ -7,7 +7,7 @@ import trio
 
 from node.sharing.links.link import read_link
 from node.tor.socks import DialFailedError, dial_onion
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import Homes
 from tests.system.links import folder, share_between_new_installations
 from tests.system.programs import program

@@ -19,9 +19,9 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.programs import python_command
-from pipeline.sources.desktop import virtual_display
 from tests.fork_server import START_UP_VARIABLES
 from tests.pipeline.speaker import sound_server
 from tests.system.gaps import without_busy_gaps

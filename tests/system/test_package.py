@@ -22,8 +22,8 @@ from node.home.data_directory import Home
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.testbed.drill import _OVER_USR, MINOR
 from node.updates.build import version_of
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.node.tor.conftest import private_tor
 from tests.system.booted import USER
 from tests.system.homes import Homes, poll_until, typed

@@ -14,8 +14,8 @@ import trio
 from consensus.ids import Millis
 from node.health.monitor import check_once
 from node.home.data_directory import Home
+from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
-from pipeline.sources.desktop import virtual_display
 from tests.browser import SIZE as DESKTOP
 from tests.browser import Browser, Firefox, browser, downloaded
 from tests.node.web.clients import new_code

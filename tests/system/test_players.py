@@ -9,7 +9,7 @@ import pytest
 import trio
 from PIL import Image, ImageChops, ImageStat
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.video.playback import RecordedStream, movie
 from tests.pipeline.films import picture, since_opening
 from tests.pipeline.screencast import Screencast

@@ -10,10 +10,10 @@ import pytest
 import trio
 from Xlib import X, error
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.clock import SessionClock
 from pipeline.sources.activity.audit import audit
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import RedactionRules
 from pipeline.sources.x11.viewport import CaptureTarget

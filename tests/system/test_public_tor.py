@@ -20,7 +20,7 @@ from node.tor.dials import OnionDialer
 from node.tor.interface import ManagedTor, OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.transport.setup import tor_limits
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.bench.browser_guest import tor_browser
 from tests.node.tor.distance_proxy import delay_s
 from tests.node.tor.distant_network import distant_network

@@ -12,7 +12,7 @@ import trio
 from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import connected, typed
 from tests.system.programs import Program, program

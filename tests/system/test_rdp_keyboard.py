@@ -10,8 +10,8 @@ from Xlib.ext import xinput
 
 from node.sharing.host.rdp_host import rdp_server
 from node.sharing.input.x11_input import X11InputInjector
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.injecting import play
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
 from tests.node.virtual_desktops.walls import walls

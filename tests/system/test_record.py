@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trio
 
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.fork_server import real_starts
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, WIDTH, answer, last_clock, lucid

@@ -11,7 +11,7 @@ import trio
 from node.alerts import load_alerts
 from node.home.data_directory import Home, autostart_entries
 from node.jobs.at_login import AlreadyRecordedError, claim_login
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.system.autostart import autostart, exit_code, home
 from tests.system.homes import typed, typed_here
 from tests.system.indicator import find_indicator

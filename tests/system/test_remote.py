@@ -10,9 +10,9 @@ import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.home.data_directory import Home
+from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.reservations import free_port
 from tests.system.accessibility import AXE, AXE_VIOLATIONS

@@ -11,8 +11,8 @@ from hypercorn.trio import serve
 from PIL import Image
 from starlette.responses import PlainTextResponse
 
+from node.virtual_desktops.x_server import virtual_display
 from node.web.middleware import SecurityMiddleware
-from pipeline.sources.desktop import virtual_display
 from tests.browser import downloaded, driven, firefox, firefox_downloads
 from tests.node.web.reviewed import GAP, reviewed
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources.capture import CaptureView, probe, screen_size
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.testcard import read_clock
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment

@@ -12,8 +12,8 @@ import trio
 from Xlib import X
 
 from node.sessions.recording.recorder import DesktopOptions, Recorder
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.capture import CaptureView, resolve
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Stream
 from tests.pipeline.speaker import sound_server

@@ -17,7 +17,7 @@ from node.sharing.indicator.view import ARMING_S
 from node.sharing.input.devices import WINDOW_ONLY
 from node.sharing.input.portal_input import NOT_IN_LAYOUT
 from node.sharing.protocol import SharingMessageKind as Kind
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.portal.session import ASKING, EXTENDING, LOCKED, STOPPED
 from pipeline.sources.x11.display import open_display
 from tests.desktops.desktop import WINDOW_SIZE, Desktop

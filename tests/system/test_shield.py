@@ -7,8 +7,8 @@ import pytest
 import trio
 from Xlib import X
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import LINGER_MS, RedactionRules
 from pipeline.video.boxes import STILL_MS

@@ -14,7 +14,7 @@ from node.sharing.clipboards.clipboard import PICTURE
 from node.sharing.input import key_readers
 from node.sharing.input.devices import open_devices, session_of
 from node.sharing.input.events import InputEvent
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.injecting import CLICK, RARE, during_halt, play, send, stopped
 from tests.keyboards import TEXTS
 from tests.system import sway

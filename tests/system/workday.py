@@ -31,8 +31,8 @@ import trio
 from node.network_spec.network_file import TIMINGS, Mode
 from node.network_spec.parameters import DEFAULT_RULES
 from node.testbed.tor_network import tor_network
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
 from tests.browser import Browser
 from tests.injecting import stopped

@@ -35,9 +35,9 @@ from node.sharing.input.rdp_gate import LOST, STOPPED, Presses, RdpGate
 from node.sharing.input.xkb import Xkb
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.virtual_desktops.sandbox.bubblewrap import namespace_remedy
+from node.virtual_desktops.x_server import virtual_display, x_server
 from pipeline.child import child
 from pipeline.proofs.rights import Right
-from pipeline.sources.desktop import virtual_display, x_server
 from pipeline.sources.x11.display import open_display
 from pipeline.system_packages import install_command
 

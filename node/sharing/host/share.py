@@ -32,11 +32,11 @@ from node.virtual_desktops.application.supervision import SoleApplication
 from node.virtual_desktops.desktop import fresh_desktop, prepare_session
 from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display, running_resizer
 from node.virtual_desktops.sandbox.guest_folders import guest_folders
+from node.virtual_desktops.x_server import virtual_display, virtual_speaker
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening
 from pipeline.sources.activity.audit_trace import DesktopTrace
-from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 
 async def share(

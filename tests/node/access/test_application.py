@@ -18,7 +18,7 @@ from node.virtual_desktops.application import supervision
 from node.virtual_desktops.application.command import application_name, check_application
 from node.virtual_desktops.application.layout import check_layout, set_layout
 from node.virtual_desktops.application.notice import BUTTON
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.injecting import send
 from tests.keyboards import names_of, receiver
 from tests.node.access.application_guest import ENTER, RESTART, visiting

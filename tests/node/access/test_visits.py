@@ -27,10 +27,10 @@ from node.sharing.policies.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.store.reading import read_only
 from node.upkeep.schedule import UpkeepHost
+from node.virtual_desktops.x_server import virtual_display
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import open_vault, seal_vault
 from node.web.session_pages.descriptions import Descriptions
-from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import GUEST, Guest, add, alerts, logged, running
 from tests.node.access.visits import home, logged_in, processes_with, verified
 from tests.node.upkeep.single_pass import run_pass

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.node.access.machine import new_home
 from tests.system.homes import typed
 from tests.system.waiting import awaited

@@ -11,8 +11,8 @@ import trio
 from node.sharing.clipboards import clipboard as hosting_clipboard
 from node.sharing.clipboards.clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import PATIENCE_S, awaited
 
 pytestmark = pytest.mark.component

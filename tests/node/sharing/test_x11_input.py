@@ -12,7 +12,7 @@ from node.sharing.input.spare_keys import SpareKeys
 from node.sharing.input.x11_input import X11InputInjector
 from node.sharing.input.x11_keyboard import NO_SPARE_KEY
 from node.sharing.input.xkb import LockState
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from tests.injecting import CLICK, KEYS, RARE, Desktop, desktop, during_halt, send, stopped
 from tests.keyboards import (
     ALT,

@@ -16,8 +16,8 @@ from node.sharing.input.events import parse_actions
 from node.sharing.input.key_readers import process_of
 from node.sharing.input.x11_input import X11InputInjector
 from node.sharing.input.x11_keyboard import NO_KEY
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.injecting import CLICK, desktop, during_halt, send, stopped
 from tests.keyboards import ALT, Keyboard, names_of
 from tests.system.waiting import awaited, within

@@ -19,7 +19,7 @@ import signal, sys
 from pathlib import Path
 import trio
 from node.virtual_desktops import desktop as virtual_desktop
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 async def main():
     sandboxed = sys.argv[1] == "on"
     virtual_desktop.TERMINALS = ["sh start"]

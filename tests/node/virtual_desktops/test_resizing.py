@@ -15,7 +15,7 @@ from node.sharing.input.x11_input import X11InputInjector
 from node.virtual_desktops import resizing
 from node.virtual_desktops.desktop import fresh_desktop
 from node.virtual_desktops.resizing import INTERVAL_S, DisplayResizer, fit_size
-from pipeline.sources.desktop import resize_display, virtual_display
+from node.virtual_desktops.x_server import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError, open_display, screen_size
 from tests.injecting import play
 from tests.system.screens import CapturedStream, capture_during

@@ -16,7 +16,7 @@ from node.virtual_desktops.sandbox import storage_limit as storage
 from node.virtual_desktops.sandbox.abstract_sockets import SocketBarrier, available_barrier
 from node.virtual_desktops.sandbox.guest_folders import guest_folders
 from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import authority
 from tests.node.virtual_desktops.walls import walls
 

@@ -14,8 +14,8 @@ from node.exits import UnavailableError
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.virtual_desktops import desktop as virtual_desktop
 from node.virtual_desktops.desktop import fresh_desktop
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from pipeline.sources.desktop import virtual_display
 from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
@@ -29,7 +29,7 @@ from pathlib import Path
 import trio
 from node.virtual_desktops.desktop import fresh_desktop
 from node.sharing.input.x11_input import X11InputInjector
-from pipeline.sources.desktop import virtual_display, virtual_speaker
+from node.virtual_desktops.x_server import virtual_display, virtual_speaker
 from tests.injecting import play
 async def main():
     async with (

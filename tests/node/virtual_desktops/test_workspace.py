@@ -17,7 +17,7 @@ from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.virtual_desktops import restarts
 from node.virtual_desktops.desktop import fresh_desktop, session_command
 from node.virtual_desktops.processes import supervised
-from pipeline.sources.desktop import virtual_display
+from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.redaction import RedactionRules, Redactor
 from tests.node.access.machine import add, alerts, new_home
