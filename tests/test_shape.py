@@ -317,7 +317,7 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
             if not path.startswith("node/store/"):
                 yield "names a file of LMDB's: ask node/store"
         case ast.Attribute(attr="flock" | "lockf") | ast.alias(name="flock" | "lockf"):
-            # The pipeline cannot import `node`, and this lock of its own is only a sign for systemd-tmpfiles.
+            # The lock of the X server is only a sign for systemd-tmpfiles.
             if path not in {"node/files/file_lock.py", "node/virtual_desktops/x_server.py"}:
                 yield "locks a file itself: use node/files/file_lock.py"
         case ast.BinOp(left=ast.Call(func=ast.Attribute(value=ast.Name(id="time"), attr="time" | "time_ns"))):
