@@ -213,6 +213,7 @@ def network(reach: Reach) -> list[str]:
 
 
 _CONFINED: Final = """\
+ProtectProc=invisible
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 AmbientCapabilities=
@@ -223,11 +224,10 @@ ProtectHostname=yes
 ProtectKernelLogs=yes
 ProtectKernelModules=yes
 ProtectKernelTunables=yes
-ProtectProc=invisible
-ProcSubset=pid
 KeyringMode=private
 LockPersonality=yes
 MemoryDenyWriteExecute=yes
+ProcSubset=pid
 RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes

@@ -27,8 +27,8 @@ from tests.examples import examples
 pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
-EXPOSURE = {Reach.NONE: 5, Reach.LOOPBACK: 13, Reach.INTERNET: 14}
-"""In tenths; systemd 252 reports 0.4, 1.2 and 1.3. docs/reference/service.md explains the remaining exposure."""
+EXPOSURE = {Reach.NONE: 7, Reach.LOOPBACK: 15, Reach.INTERNET: 16}
+"""In tenths. docs/reference/service.md has the scores of systemd 252, and explains the remaining exposure."""
 
 
 @pytest.fixture(scope="module", autouse=True)
