@@ -69,8 +69,9 @@ class RegistrationProver:
         nonces: list[bytes] = []
 
         def search() -> None:
-            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), LOWEST)
             try:
+                with suppress(PermissionError):  # the service's unit forbids any change of priority
+                    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), LOWEST)
                 while self._wanted is wanted and not nonces:
                     nonce = os.urandom(NONCE_BYTES)
                     if is_proof(self._network, self._me, wanted.checkpoint, nonce, wanted.difficulty):

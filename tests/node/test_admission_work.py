@@ -4,6 +4,7 @@ import threading
 from collections.abc import Callable
 from io import StringIO
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -42,7 +43,10 @@ def searching() -> bool:
     return any(thread.name == "admission" for thread in threading.enumerate())
 
 
-async def test_prover_solves_the_most_recent_request() -> None:
+@pytest.mark.parametrize("is_priority_fixed", [False, True])
+async def test_prover_solves_the_most_recent_request(is_priority_fixed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if is_priority_fixed:  # as in the service
+        monkeypatch.setattr("os.setpriority", Mock(side_effect=PermissionError))
     host: Any = FakeHost()
     admitting = RegistrationProver(host, NETWORK, ME, EventLog(out=StringIO()))
     async with trio.open_nursery() as nursery:

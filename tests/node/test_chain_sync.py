@@ -19,6 +19,7 @@ from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.joining.checkpoint import read_checkpoint
 from node.joining.link import JoinLink, is_wrapped_link, read_link
+from node.joining.sync import worker
 from node.joining.sync.download import download, download_path
 from node.joining.sync.install import FILE_BYTES_MAX, MEMORY_PER_BYTE, WorkerOutcome
 from node.joining.sync.protocol import PIECE_BYTES, CheckpointOffer, SyncRequest, Wanted, ask_peer
@@ -180,6 +181,13 @@ raise SystemExit(worker.main("unpack", "home", "file"))
 """
     done = await trio.run_process([sys.executable, "-c", script], cwd=tmp_path, capture_stdout=True, check=False)
     assert (done.returncode, done.stdout) == (WorkerOutcome.FAILED, b"this machine has too little memory for it")
+
+
+def test_worker_saves_a_checkpoint_if_its_priority_cannot_be_lowered(monkeypatch, capsysbinary):
+    monkeypatch.setattr("os.nice", Mock(side_effect=PermissionError))
+    monkeypatch.setattr(worker, "_limit_memory", Mock())
+    monkeypatch.setattr(worker, "_save", Mock(return_value=b"saved"))
+    assert (worker.main("save", "home", "file"), capsysbinary.readouterr().out) == (0, b"saved")
 
 
 async def test_further_transfers_wait_for_a_free_place_but_positions_do_not(tmp_path, autojump_clock, nursery):

@@ -8,6 +8,7 @@ import os
 import resource
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from blake3 import blake3
@@ -85,7 +86,8 @@ def main(verb: str, root: str, file: str, *arguments: str) -> int:
     _limit_memory()
     try:
         if verb == "save":
-            os.nice(5)
+            with suppress(PermissionError):  # the service's unit forbids any change of priority
+                os.nice(5)
             result = _save(home, Path(file))
         else:
             result = _verify(home, Path(file), *arguments) if verb == "verify" else _unpack(home, Path(file))
