@@ -213,7 +213,7 @@ def network(reach: Reach) -> list[str]:
 
 
 _CONFINED: Final = """\
-ProtectProc=invisible
+# No ProtectProc=: the control socket reads its callers' command lines, to refuse the programs of a fresh desktop.
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 AmbientCapabilities=

@@ -20,7 +20,7 @@ from Xlib import X
 from Xlib.error import BadWindow
 from Xlib.protocol.event import ClientMessage
 
-from node.control.guest_processes import FRESH_DESKTOP
+from node.control.guest_processes import FRESH_DESKTOP, LIMIT_MARK
 from node.exits import UnavailableError
 from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.processes import run_supervised, supervised
@@ -64,7 +64,7 @@ def session_command(*, is_marked: bool, own: str = "") -> list[str]:
     refuse the programs of a session that `is_marked`.
     """
     bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
-    shell = [*bus, "sh", "-c", SESSION_SCRIPT, FRESH_DESKTOP if is_marked else "sh"]
+    shell = [*(LIMIT_MARK if is_marked else ()), *bus, "sh", "-c", SESSION_SCRIPT, FRESH_DESKTOP if is_marked else "sh"]
     if own:
         return [*shell, "", own]
     manager, terminal = (

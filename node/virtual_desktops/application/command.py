@@ -9,7 +9,7 @@ import shlex
 import shutil
 from typing import Final
 
-from node.control.guest_processes import FRESH_DESKTOP
+from node.control.guest_processes import FRESH_DESKTOP, LIMIT_MARK
 from node.exits import UnavailableError, UsageError
 from pipeline.system_packages import missing_program
 
@@ -79,7 +79,7 @@ def application_session(command: str, *, is_marked: bool) -> list[str]:
     """
     bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
     shell = ["setsid", "--wait", "setpriv", "--pdeathsig", "TERM", "sh", "-c", _SESSION]
-    return [*bus, *shell, FRESH_DESKTOP if is_marked else "sh", _OPENBOX, command]
+    return [*(LIMIT_MARK if is_marked else ()), *bus, *shell, FRESH_DESKTOP if is_marked else "sh", _OPENBOX, command]
 
 
 def _programs(command: str) -> list[str]:
