@@ -43,6 +43,8 @@ def wait_blocking(
     holds: Callable[[], object],
     seconds: float = PATIENCE_S,
     not_ready: tuple[type[Exception], ...] = (),
+    *,
+    pause_s: float = POLL_S,
 ) -> Any:
     """Like `awaited`, for code outside trio. The exceptions in `not_ready` count as a false result."""
     deadline = time.monotonic() + seconds
@@ -53,5 +55,5 @@ def wait_blocking(
                 return result
         except not_ready as error:
             cause = error
-        time.sleep(POLL_S)
+        time.sleep(pause_s)
     raise AssertionError(f"after {seconds:g} s: still no {what}") from cause
