@@ -22,6 +22,8 @@ Clients use the constants of the public network, and only relays use tor's test 
 introduction points every thirty seconds instead of daily, so it could not be dialled at an old one.
 
 Each network has its own 127.a.b.0/24 with one address per node, so any number of networks can use the same ports.
+
+An exit connects to any host for its clients, so a network with exits starts only where there is nothing but loopback.
 """
 
 import argparse
@@ -32,6 +34,7 @@ import random
 import re
 import shutil
 import signal
+import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -112,10 +115,9 @@ ORPort {{address}}:{OR_PORT} IPv4Only
 DirPort {{address}}:{DIR_PORT}
 AssumeReachable 1
 SocksPort 0
-ExitRelay 0
-ExitPolicy reject *:*
 ContactInfo none
 """
+_NO_EXIT: Final = "ExitRelay 0\nExitPolicy reject *:*\n"
 _AUTHORITY: Final = f"""\
 AuthoritativeDirectory 1
 V3AuthoritativeDirectory 1
@@ -156,6 +158,8 @@ class TorProfile:
     """Lines for every tor that uses the network."""
     node_torrc: str = ""
     """Lines for the network's own nodes, in which {address} stands for the node's address."""
+    exit_torrc: str = ""
+    """Lines that make each relay an exit. They require a network namespace that has only loopback."""
 
 
 FAST: Final = TorProfile(
@@ -273,9 +277,9 @@ class TorNetwork:
         offset = math.ceil(time.time() + self.lead_s) % _INTERVAL_S
         guards = ",".join(relay.fingerprint for relay in self.relays)
         authority = _AUTHORITY.format(offset=offset, guards=guards, parameters=self._profile.parameters)
-        self._write(self.authority, _RELAY + authority)
+        self._write(self.authority, _RELAY + _NO_EXIT + authority)
         for relay in self.relays:
-            self._write(relay, _RELAY)
+            self._write(relay, _RELAY + (self._profile.exit_torrc or _NO_EXIT))
         for node in (self.authority, *self.relays):
             await self._spawn(node)
         with _stage("the authority published no consensus", self.authority):
@@ -375,6 +379,10 @@ async def tor_network(
     the loss of one. A network uses 0.13 GB of memory and a second or two of CPU time. The loopback interface must be
     up. `relays` overrides the number in `profile`.
     """
+    if profile.exit_torrc and [name for _, name in socket.if_nameindex()] != ["lo"]:
+        raise NoTorNetworkError(
+            "exits could reach other machines from here: start them in a network namespace that has only loopback"
+        )
     if problem := missing_program(("tor", "tor"), ("tor-gencert", "tor"), ("setpriv", "util-linux")):
         raise NoTorNetworkError(problem)
     if len(bytes(folder.absolute() / "client99" / "control")) > PATH_BYTES_MAX:
