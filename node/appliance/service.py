@@ -11,13 +11,12 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypedDict
 
 import consensus
+from node.appliance.granted_paths import backup_locations, grant_for, read_files, written_folders
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
 from node.exits import UnavailableError, UsageError
 from node.home import mounts
 from node.home.data_directory import Home
-from node.home.disks import mounted_disks
-from node.home.replica_location import replica_directories
 from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
@@ -84,6 +83,7 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
         return Reach.LOOPBACK, None
     needed, control = _of_tor(config)
     asked = (config.alerts_webhook, config.backup_to, config.store_chunks_to, *re.split(r"[ ,=]", config.tron_nodes))
+    asked += (*backup_locations(home), *config.timestamp_authorities.split())
     here = (config.rpc, config.web_listen.startswith("127."), config.store_at, *map(_HERE.match, asked))
     if needed is Reach.NONE and any(here):
         return Reach.LOOPBACK, control  # the daemon serves or uses local TCP ports
@@ -126,43 +126,32 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     command = (*launcher_for(Path(command[0])), *command)
     config = real.config()
     credential = SEALED if closed else None
-    writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
-    writes |= {Path(setting) for setting in (config.backup_to, config.store_chunks_to) if setting.startswith("/")}
-    writes |= _replica_paths(real)
-    reads = {
-        Path(setting)
-        for setting in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file)
-        if setting
-    }
+    written = written_folders(real, config)
+    writes = {grant_for(real, folder) for folder in written}
     folders = (real.store, real.chunks, real.chain)
     parts = {
         path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
     }
     is_standalone = real.version.exists() and not real.network.exists()
-    outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
-    return Service(real.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
+    return Service(
+        real.path,
+        *who,
+        command,
+        tuple(sorted(needs)),
+        needed,
+        credential,
+        groups,
+        writes=tuple(sorted(writes)),
+        reads=tuple(sorted(read_files(real, config))),
+        parts=tuple(sorted(parts)),
+        is_standalone=is_standalone,
+        folders=tuple(sorted(written)),
+    )
 
 
 def launcher_for(program: Path) -> tuple[str, ...]:
     """Return what a unit must put before a program. SELinux lets systemd itself execute nothing in a user's home."""
     return (LAUNCHER,) if SELINUX.exists() and is_hidden(program) else ()
-
-
-def _replica_paths(home: Home) -> set[Path]:
-    """Return the paths that the service needs for replicas. It starts without them, so that it can report the disk.
-
-    A data disk is granted whole. systemd would bind-mount a directory on it, which keeps the old mount in the sandbox
-    when the disk is unplugged, and hides the new one.
-    """
-    paths = set()
-    for folder in map(Path.resolve, replica_directories(home)):
-        point = mounts.missing_mount(folder) or next(filter(os.path.ismount, (folder, *folder.parents)))
-        is_data_disk = point in mounted_disks() or not os.path.ismount(point)
-        if is_data_disk and not home.path.is_relative_to(point) and not is_hidden(point):
-            paths.add(point)
-        elif folder != home.replicas or folder == point:
-            paths.add(folder)
-    return paths
 
 
 def require_systemd() -> None:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UsageError
+from node.home.mounts import REMOVABLE_MEDIA
 
 NAME: Final = "lucid-node.service"
 FIREWALL: Final = "lucid-firewall.service"
@@ -77,13 +78,15 @@ class Service:
     groups: tuple[str, ...] = ()
     """Supplementary groups, such as that of the system's tor."""
     writes: tuple[Path, ...] = ()
-    """Configured directories outside the data directory that the node writes to. It also starts without them."""
+    """The disks and directories outside the data directory that the node writes to. It also starts without them."""
     reads: tuple[Path, ...] = ()
     """Configured files with keys and passwords."""
     parts: tuple[Path, ...] = ()
     """Required parts of the data directory that are on another disk or behind a symbolic link."""
     is_standalone: bool = False
     """Whether the node may run without a network."""
+    folders: tuple[Path, ...] = ()
+    """The directories in `writes` that the node uses. Its start waits for their disks."""
 
 
 def quote_value(text: str) -> str:
@@ -149,7 +152,7 @@ def _mounts(service: Service) -> list[str]:
     """Return the lines that delay the start until the disks are mounted, so that no empty mount point is used."""
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
-    mounts = [point for path in (*service.writes, *service.reads) for point in (path, *path.parents)]
+    mounts = [point for path in (*service.writes, *service.folders, *service.reads) for point in (path, *path.parents)]
     if optional := " ".join(dict.fromkeys(name for point in mounts if (name := _mount_unit(point)))):
         # This is what WantsMountsFor= does from systemd 256 on. Units that do not exist are ignored.
         lines += ["# The node also runs without these disks.", f"Wants={optional}", f"After={optional}"]
@@ -168,10 +171,14 @@ def _files(service: Service) -> list[str]:
     home = service.home
     needs = service.needs
     lines = ["UMask=0077", "ProtectSystem=strict", "PrivateTmp=yes", "PrivateDevices=yes", "ProtectHome=tmpfs"]
+    lines += ["# The links that identify a backup disk. The devices stay hidden.", 'BindReadOnlyPaths="-/dev/disk"']
+    lines += ["# The program, and the files that the settings name."]
     lines += [f"BindReadOnlyPaths={quote_value(str(path))}" for path in needs if is_hidden(path) and path != home]
     hidden = [path for path in service.reads if is_hidden(path) and not path.is_relative_to(home)]
     lines += [f"BindReadOnlyPaths={quote_value(f'-{path}')}" for path in hidden]
-    lines += [_writable(path, "-") for path in service.writes if not path.is_relative_to(home)]
+    lines += ["# The user's removable disks, the places for backups, recordings and alerts, and the data directory."]
+    writes = dict.fromkeys([*(media / service.user for media in REMOVABLE_MEDIA), *service.writes])
+    lines += [_writable(path, "-") for path in writes if not path.is_relative_to(home)]
     lines += [_writable(path) for path in service.parts if not path.is_relative_to(home)]
     return [*lines, _writable(home)]
 
@@ -227,7 +234,7 @@ ProtectKernelTunables=yes
 KeyringMode=private
 LockPersonality=yes
 MemoryDenyWriteExecute=yes
-ProcSubset=pid
+# No ProcSubset=: a backup recognises the lock of a dead process by the boot ID in /proc/sys.
 RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes

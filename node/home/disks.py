@@ -31,13 +31,16 @@ def mounted_disks(system: Path = _ROOT) -> list[Path]:
     return sorted(set(points))
 
 
-def volume_id(path: Path) -> str:
+def volume_id(path: Path, system: Path = _ROOT) -> str:
     """Return the UUID of a path's file system, or an empty string if udev lists none, as for a network share."""
     with suppress(OSError):
         device = path.stat().st_dev
-        for link in sorted(Path("/dev/disk/by-uuid").iterdir()):
-            if link.stat().st_rdev == device:
-                return link.name
+        for link in sorted((system / "dev/disk/by-uuid").iterdir()):
+            with suppress(OSError):  # a disk that is being unplugged
+                # The service sees the links, but not the devices that they lead to.
+                number = (system / "sys/class/block" / link.readlink().name / "dev").read_text(encoding="ascii")
+                if number.strip() == f"{os.major(device)}:{os.minor(device)}":
+                    return link.name
     return ""
 
 
@@ -92,13 +95,20 @@ class _Storage:
             if upper := re.search(r"(?:^|,)upperdir=([^,]+)", options):
                 self.of_path(Path(upper[1]))
         elif source.startswith("/dev/"):
-            name = (self._system / source.removeprefix("/")).resolve().name
+            name = self._kernel_name(source)
             self._add_block_device(self._system / "sys/class/block" / name)
             for member in self._system.glob(f"sys/fs/btrfs/*/devices/{name}"):
                 for device in member.parent.iterdir():
                     self._add_block_device(device)
         elif source.startswith("/") and not source.startswith("//"):  # stacked on a directory, like eCryptfs
             self.of_path(Path(source))
+
+    def _kernel_name(self, source: str) -> str:
+        """Return the name in /sys of a device. The service cannot see the links in /dev/mapper."""
+        for file in self._system.glob("sys/class/block/dm-*/dm/name"):
+            if source == f"/dev/mapper/{os.fsdecode(file.read_bytes()).strip()}":
+                return file.parent.parent.name
+        return (self._system / source.removeprefix("/")).resolve().name
 
     def _mount_of(self, path: Path) -> tuple[str, str, str]:
         """Return the type, source and options of the mount that contains a path."""

@@ -144,9 +144,9 @@ def test_systemd_reads_the_paths_that_were_written(names: list[str]) -> None:
         Path(directory).chmod(0o755)
         (Path(directory) / NAME).write_text(unit(service))
         dumped = dump_unit(Path(directory))
-    assert dumped["ReadWritePaths"] == [paths[0]]
+    assert dumped["ReadWritePaths"] == [f"-/media/daemon -/run/media/daemon {paths[0]}"]
     assert paths[0] in [line.rpartition(" (origin")[0] for line in dumped["RequiresMountsFor"]]
-    assert dumped["BindReadOnlyPaths"] == [f"/home/{name}:/home/{name}:rbind" for name in names]
+    assert dumped["BindReadOnlyPaths"][1:] == [f"/home/{name}:/home/{name}:rbind" for name in names]
     assert split_command_line(dumped["Command Line"][0])[:-1] == [
         *("/bin/true", *paths, "run", "--home", paths[0], "--passphrase-file")
     ]
@@ -160,7 +160,10 @@ def test_unit_requires_data_disks_and_waits_for_other_disks_and_clock(folder: Pa
         names[purpose] = subprocess.run(escape, capture_output=True, text=True, check=True).stdout.strip()
         (folder / names[purpose]).write_text(f"[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere={where.replace('%', '%%')}\n")
     service = replace(
-        make_service(Reach.NONE), parts=(Path("/mnt/large/chunks"),), writes=(Path(disks["backups"], "lucid"),)
+        make_service(Reach.NONE),
+        writes=(),
+        parts=(Path("/mnt/large/chunks"),),
+        folders=(Path(disks["backups"], "lucid"),),
     )
     (folder / NAME).write_text(unit(service))
     dumped = {kind: {line.split()[0] for line in dump_unit(folder)[kind]} for kind in ("Requires", "Wants", "After")}
@@ -177,7 +180,7 @@ def test_symlinked_chunks_disk_counts_as_part_of_the_data_directory(tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("directory", "granted"), [("/media/pi/usb/lucid", "/media/pi/usb"), ("/srv/replicas", "/srv/replicas")]
+    ("directory", "granted"), [("/media/pi/usb/lucid", "/media/pi"), ("/srv/replicas", "/srv/replicas")]
 )
 @pytest.mark.parametrize("is_linked", [False, True])
 def test_replica_disk_is_writable_but_not_required(tmp_path: Path, directory, granted, is_linked) -> None:
