@@ -215,7 +215,8 @@ def network(reach: Reach) -> list[str]:
                     '# own audit hook blocks its other connections. With tor.mode = "system" this becomes '
                     "PrivateNetwork=yes."
                 ),
-                "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6",
+                "# Snowflake lists the network interfaces through netlink.",
+                "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
             ]
 
 

@@ -27,7 +27,7 @@ from tests.examples import examples
 pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
-EXPOSURE = {Reach.NONE: 7, Reach.LOOPBACK: 15, Reach.INTERNET: 16}
+EXPOSURE = {Reach.NONE: 7, Reach.LOOPBACK: 15, Reach.INTERNET: 17}
 """In tenths. docs/reference/service.md has the scores of systemd 252, and explains the remaining exposure."""
 
 
@@ -193,6 +193,11 @@ def test_replica_disk_is_writable_but_not_required(tmp_path: Path, directory, gr
         home.write_settings({"replicas_at": directory})
     service = describe_service(home, None, closed=False)
     assert (service.writes, service.parts) == ((Path(granted),), ())
+
+
+@pytest.mark.parametrize("reach", list(Reach))
+def test_only_a_managed_tor_may_list_interfaces_for_snowflake(reach: Reach) -> None:
+    assert (" AF_NETLINK\n" in unit(make_service(reach))) == (reach is Reach.INTERNET)
 
 
 def test_path_that_a_unit_cannot_express_is_rejected() -> None:
