@@ -2,11 +2,14 @@
 
 Alerts matter most at that time, and they pass between processes as files. A copy in memory takes precedence over the
 file on disk, until that is written again or the machine restarts.
+
+logind empties /dev/shm of a user's files when their last login ends, so the services create a directory in /run.
 """
 
 import errno
 import hashlib
 import os
+import pwd
 import stat
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +21,12 @@ from pipeline import durable
 
 MEMORY: Final = Path("/dev/shm")  # noqa: S108 - `_is_private` guards against other users
 """Unlike /tmp and the runtime directory, this is the same for a service and for its user's commands."""
+RUNTIME: Final = Path("/run")
+
+
+def runtime_name(user: str) -> str:
+    """Return the name of the directory in /run that a user's services have."""
+    return f"lucid-alerts-{user}"
 
 
 def write(home: Home, file: Path, data: bytes) -> OSError | None:
@@ -49,16 +58,23 @@ def remove(home: Home, file: Path) -> None:
 
 def copies(home: Home) -> dict[Path, Path]:
     """Return the copies in memory, by the path that each has in the data directory."""
-    try:
-        folder = _folder(home)
-        names = os.listdir(folder) if _is_private(home, folder) else []
-    except OSError:  # usually there is no such directory
-        return {}
-    return {home.path / unquote(name): folder / name for name in names if not name.startswith(".")}
+    return dict(_all_copies(home))
+
+
+def _all_copies(home: Home) -> list[tuple[Path, Path]]:
+    """Return each file with a copy. If it has two, the one in the preferred directory comes last."""
+    pairs = list[tuple[Path, Path]]()
+    with suppress(OSError):
+        for folder in reversed(_folders(home)):
+            with suppress(OSError):  # usually there is no such directory
+                names = os.listdir(folder) if _is_private(home, folder) else []
+                pairs += [(home.path / unquote(name), folder / name) for name in names if not name.startswith(".")]
+    return pairs
 
 
 def _write_copy(home: Home, file: Path, data: bytes) -> None:
-    folder = _folder(home)
+    folders = _folders(home)
+    folder = next((each for each in folders if os.access(each.parent, os.W_OK)), folders[-1])
     folder.mkdir(mode=0o700, exist_ok=True)
     if not _is_private(home, folder):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(folder))
@@ -66,17 +82,22 @@ def _write_copy(home: Home, file: Path, data: bytes) -> None:
 
 
 def _remove_copy(home: Home, file: Path) -> None:
-    if copy := copies(home).get(file):
-        copy.unlink(missing_ok=True)
+    for original, copy in _all_copies(home):
+        if original == file:
+            copy.unlink(missing_ok=True)
 
 
-def _folder(home: Home) -> Path:
+def _folders(home: Home) -> list[Path]:
+    """Return the directories for a data directory's copies, the preferred one first."""
     about = home.path.stat()
     identity = [about.st_dev, about.st_ino]
     with suppress(FileNotFoundError):  # a new data directory can get the inode of a deleted one
         identity.append(home.version.stat().st_ctime_ns)
     digest = hashlib.sha256(bytes(home.path.resolve()) + str(identity).encode())
-    return MEMORY / f"lucid-{digest.hexdigest()[:32]}"
+    parents = [MEMORY]
+    with suppress(KeyError):  # the owner has no name
+        parents.insert(0, RUNTIME / runtime_name(pwd.getpwuid(about.st_uid).pw_name))
+    return [parent / f"lucid-{digest.hexdigest()[:32]}" for parent in parents]
 
 
 def _is_private(home: Home, folder: Path) -> bool:

@@ -19,7 +19,7 @@ from typing import Final
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
-from node.appliance.unit import CLOCK, CREDENTIAL, FIREWALL, Service, quote_value
+from node.appliance.unit import CLOCK, CREDENTIAL, FIREWALL, Service, alert_memory, quote_value
 from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from pipeline import durable
@@ -121,6 +121,7 @@ def listener_unit(node: Service) -> str:
         "# A program of a desktop that runs out of memory must not end access.",
         "OOMPolicy=continue",
         "LimitCORE=0",
+        *alert_memory(node),
         "",
         "[Install]",
         "WantedBy=multi-user.target",

@@ -18,6 +18,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
+from node.alerts.overflow import runtime_name
 from node.exits import UsageError
 from node.home.mounts import REMOVABLE_MEDIA
 
@@ -135,6 +136,7 @@ def unit(service: Service) -> str:
             "# SIGTERM goes to the daemon, which stops its own tor. Remaining processes are then killed.",
             "KillMode=mixed",
             "TimeoutStopSec=15",
+            *alert_memory(service),
             "",
             *_files(service),
             "",
@@ -146,6 +148,16 @@ def unit(service: Service) -> str:
     }
     made = "\n\n".join("\n".join([f"[{name}]", *lines]) for name, lines in sections.items())
     return f"# Generated and overwritten by `lucid-node service install`. Put local changes into a drop-in.\n{made}\n"
+
+
+def alert_memory(service: Service) -> list[str]:
+    """Return the lines that create the directory for waiting alerts, which all services of a user share."""
+    return [
+        "# Alerts wait here while the disk cannot be written. A logout would remove them from /dev/shm.",
+        f"RuntimeDirectory={quote_value(runtime_name(service.user))}",
+        "RuntimeDirectoryMode=0700",
+        "RuntimeDirectoryPreserve=yes",
+    ]
 
 
 def _mounts(service: Service) -> list[str]:
