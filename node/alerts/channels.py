@@ -135,7 +135,7 @@ def _push_headers(alerts: Sequence[Alert]) -> dict[str, str]:
 def _post(url: str, socks: Callable[[], Endpoint], headers: Mapping[str, str], body: bytes) -> str:
     """Post to the webhook and describe its response. The URL's path is a secret, so only the host is ever named."""
     # Most daemons never send a request.
-    from node.tor.http import HttpClient, HttpError, UntrustedCertificateError, is_loopback
+    from node.tor.http import BLOCKS_TOR, HttpClient, HttpError, UntrustedCertificateError, is_loopback
 
     parts = urlsplit(url)
     host = parts.hostname or ""
@@ -143,17 +143,17 @@ def _post(url: str, socks: Callable[[], Endpoint], headers: Mapping[str, str], b
     # Each request takes a new circuit, because services limit or block an exit for what its other users send.
     isolation = f"lucid-alerts-{os.urandom(8).hex()}"
     try:
-        with (
-            closing(HttpClient(None if is_loopback(host) else socks(), isolation, SILENCE_S)) as client,
-            client.stream("POST", url, {"user-agent": "lucid-node", **headers}, body) as response,
-        ):
-            status = response.status
+        with closing(HttpClient(None if is_loopback(host) else socks(), isolation, SILENCE_S)) as client:
+            response = client.request("POST", url, {"user-agent": "lucid-node", **headers}, body, max_bytes=None)
     except UntrustedCertificateError as error:
         raise UnavailableError(
             f"the certificate of {server} is not trusted ({error}): check alerts.webhook in config.toml, and the clock"
         ) from error
     except HttpError as error:
         raise UnavailableError(f"cannot send alerts to {server}: {error}") from error
+    status = response.status
+    if response.is_blocked:
+        raise UnavailableError(f"{server} {BLOCKS_TOR}: check alerts.webhook in config.toml, or use another service")
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         remedy = "try again later" if is_loopback(host) else "the next attempt takes a new Tor circuit"
         raise UnavailableError(f"{server} responded with HTTP {status}, because it has had too many requests: {remedy}")

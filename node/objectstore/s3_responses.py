@@ -17,7 +17,7 @@ from consensus.errors import LucidError
 from node.exits import UnavailableError, UsageError
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3_address import REGION_NAME
-from node.tor.http import HttpResponse
+from node.tor.http import BLOCKS_TOR, HttpResponse
 
 _TRANSIENT: Final = {
     *("InternalError", "ServiceUnavailable", "OperationAborted", "ConditionalRequestConflict"),
@@ -114,6 +114,8 @@ def failure_of(response: HttpResponse, *, is_object: bool) -> S3Failure | None:
 def final_error(failure: S3Failure, response: HttpResponse, title: str, method: str, name: str) -> Exception:
     """Return the exception for a failure that retrying does not fix, with its cause and remedy."""
     code = failure.code
+    if response.is_blocked and not code:
+        return UnavailableError(f"{title} {BLOCKS_TOR}: check the URL, or use another provider")
     if code == "NoSuchKey" and name and method != "PUT":
         return ObjectNotFoundError(name)
     if code == "NoSuchBucket":

@@ -11,7 +11,7 @@ Source: RFC 1928, RFC 1929; Tor socks-extensions, proposal 304 (`ExtendedErrors`
 
 import secrets
 import socket
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 import trio
@@ -23,7 +23,12 @@ from node.tor.onion import SUFFIX, Onion
 DIAL_S: Final = 120.0
 """Dial timeout, equal to tor's SocksTimeout. A new tor waits 60 s for a circuit before it tries another."""
 
+_EXIT_DIAL_S: Final = DIAL_S - 5
+"""Shorter than tor's timeout, after which its reply would be the same as for a refused connection."""
+
 BACKEND_REFUSED: Final = 0x01
+GENERAL_FAILURE: Final = 0x01
+NAME_UNKNOWN: Final = 0x04
 
 MEANINGS: Final = {
     BACKEND_REFUSED: ("the onion service is up, but nothing is listening behind it", True),
@@ -44,6 +49,14 @@ MEANINGS: Final = {
     0xF7: ("introduction to the onion service timed out", True),
 }
 """For each SOCKS reply code, its description and whether a retry may succeed."""
+_EXIT_MEANINGS: Final = MEANINGS | {
+    GENERAL_FAILURE: ("it refuses connections to port {port}, or is not on the public internet", True),
+    0x02: ("tor's SOCKS port or Tor's exits do not allow connections to it", False),
+    NAME_UNKNOWN: ("Tor's exits cannot resolve that name, or have no route to it", True),
+    0x05: ("it refuses connections to port {port}", True),
+    0x06: ("connecting to port {port} timed out, so it is down or its firewall blocks Tor", True),
+}
+"""The same for a host that is reached through an exit."""
 
 
 class DialFailedError(LucidError):
@@ -117,8 +130,9 @@ async def _request(stream: trio.SocketStream, host: str, port: int, isolation: b
     except (EOFError, trio.BrokenResourceError) as error:
         raise cut("tor closed the SOCKS connection") from error
     if code:
-        why, retry = MEANINGS.get(code, (f"tor returned the unknown SOCKS error {code:#04x}", True))
-        raise DialFailedError(host, why, code=code, retry=retry)
+        meanings = MEANINGS if host.endswith(SUFFIX) else _EXIT_MEANINGS
+        why, retry = meanings.get(code, (f"tor returned the unknown SOCKS error {code:#04x}", True))
+        raise DialFailedError(host, why.format(port=port), code=code, retry=retry)
 
 
 async def _read_exactly(stream: trio.SocketStream, count: int) -> bytes:
@@ -134,7 +148,20 @@ async def _read_exactly(stream: trio.SocketStream, count: int) -> bytes:
 
 def plain_socket(socks: Endpoint, host: str, port: int, isolation: str, silence_s: float) -> socket.socket:
     """Dial like `dial`, but return a blocking socket with a timeout of `silence_s`. Raises DialFailedError."""
-    stream = trio.run(dial, socks, host, port, isolation)
+    deadline_s = DIAL_S if host.endswith(SUFFIX) else _EXIT_DIAL_S
+    stream = trio.run(partial(dial, socks, host, port, isolation, deadline_s=deadline_s))
     made = socket.socket(fileno=stream.socket.detach())
     made.settimeout(silence_s)
     return made
+
+
+def has_exit_for(socks: Endpoint, port: int, isolation: str) -> bool:
+    """Return False if no exit allows a port, which tor reports with the same code as a refused connection. Blocks.
+
+    It dials a name that cannot exist (RFC 6761). Only an exit can answer that the name is unknown.
+    """
+    try:
+        plain_socket(socks, f"{secrets.token_hex(8)}.invalid", port, isolation, DIAL_S).close()
+    except DialFailedError as error:
+        return error.code != GENERAL_FAILURE
+    return True

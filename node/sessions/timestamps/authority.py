@@ -8,7 +8,7 @@ from consensus.encoding import MalformedError
 from node.exits import UnavailableError
 from node.net.endpoints import Endpoint
 from node.sessions.timestamps.roots import load_roots
-from node.tor.http import HttpClient, HttpError
+from node.tor.http import BLOCKS_TOR, HttpClient, HttpError, UntrustedCertificateError
 from pipeline.proofs.rfc3161 import build_request, pinned_roots, read_token, trusted_root
 from pipeline.proofs.timestamps import RESPONSE_BYTES_MAX
 
@@ -26,10 +26,14 @@ def request_token(url: str, record: bytes, socks: Endpoint | None, roots_file: s
     isolation = f"lucid-timestamp-{os.urandom(8).hex()}"
     try:
         with closing(HttpClient(socks, isolation, timeout_s)) as client:
-            response = client.request("POST", url, _HEADERS, request, max_bytes=RESPONSE_BYTES_MAX)
+            response = client.request("POST", url, _HEADERS, request, max_bytes=RESPONSE_BYTES_MAX, is_repeatable=True)
+        if response.is_blocked:
+            raise UnavailableError(f"it {BLOCKS_TOR}: choose another authority")
         if response.status != 200:
             raise UnavailableError(f"it responded with HTTP status {response.status}")
         token = read_token(response.body, record)
+    except UntrustedCertificateError as error:
+        raise UnavailableError(f"its TLS certificate is not trusted ({error}): check its URL, and the clock") from error
     except HttpError as error:
         raise UnavailableError(str(error)) from error
     except MalformedError as error:

@@ -19,7 +19,14 @@ from urllib.parse import urlsplit
 import trio
 
 from node.exits import UnavailableError
-from node.tor.http import HttpClient, HttpError, HttpResponse, ResponseTooLargeError, UntrustedCertificateError
+from node.tor.http import (
+    BLOCKS_TOR,
+    HttpClient,
+    HttpError,
+    HttpResponse,
+    ResponseTooLargeError,
+    UntrustedCertificateError,
+)
 from node.tron.node_settings import TronNodeSettings
 from node.tron.nodes.pacing import RequestPacer, StillBannedError
 from node.tron.responses import BadTronResponseError, as_object, printable
@@ -123,6 +130,8 @@ class TronConnection:
                 why = self.quote(f"certificate verify failed: {error}")
             except HttpError as error:
                 why = self.quote(str(error))
+                if not error.retry:
+                    raise UnavailableError(f"cannot use the TRON node {self.name}: {why}") from error
             except BadTronResponseError as error:
                 why = f"invalid response: {self.quote(str(error))}"
                 self._raise_if_closed(path, why)
@@ -178,6 +187,8 @@ class TronConnection:
         if (status == 200 and document is not None and not said) or (is_rpc_error and status in {200, 400, 500}):
             self._has_answered = True
             return document
+        if response.is_blocked and "key" not in said.lower():
+            raise UnavailableError(f"the TRON node {self.name} {BLOCKS_TOR} ({self.quote(said)}): use another node")
         raise self._error_for(path, status, said or ("" if response.body else "nothing"))
 
     def _error_for(self, path: str, status: int, said: str) -> Exception:

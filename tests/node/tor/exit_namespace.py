@@ -49,8 +49,6 @@ async def _serve(requests: socket.socket, net: TorNetwork) -> None:
                 continue
             case ["kill", address]:
                 await net.stop(relays[address])
-            case ["start", address]:
-                await net.start(relays[address])
             case _:
                 return
         requests.send(b".")

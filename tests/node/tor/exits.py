@@ -67,7 +67,7 @@ class ExitNetwork:
         self.enter = ("nsenter", f"--target={pid}", *as_user, "--net", "--")
         """The prefix that runs a command in the namespace."""
         self.names = dict[str, list[str]]()
-        """The answers to the next queries for each name, of which the last is repeated. Each exit asks once."""
+        """The addresses of each name. Each exit asks once, and is told the first."""
         self._folder = folder
         self._pid = pid
         self._requests = requests
@@ -90,10 +90,6 @@ class ExitNetwork:
     def kill_exit(self, address: str) -> None:
         """Kill a relay, and wait until it has gone."""
         self._ask(f"kill {address}")
-
-    def start_exit(self, address: str) -> None:
-        """Start a killed relay again."""
-        self._ask(f"start {address}")
 
     @contextmanager
     def entered(self) -> Iterator[None]:
@@ -188,8 +184,7 @@ async def _serve_names(queries: socket.socket, names: dict[str, list[str]]) -> N
             addresses = names.get(b".".join(labels).decode().lower())
             record = b""
             if addresses and query[end + 1 : end + 3] == b"\0\1":
-                address = addresses.pop(0) if len(addresses) > 1 else addresses[0]
-                record = struct.pack("!HHHIH", 0xC00C, 1, 1, 3600, 4) + socket.inet_aton(address)
+                record = struct.pack("!HHHIH", 0xC00C, 1, 1, 3600, 4) + socket.inet_aton(addresses[0])
             header = struct.pack("!HHHHH", 0x8180 if addresses else 0x8183, 1, bool(record), 0, 0)
             await server.sendto(query[:2] + header + query[12 : end + 5] + record, asker)
 

@@ -3,7 +3,7 @@
 import socket
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -114,3 +114,57 @@ def test_circuit_is_kept_until_it_is_silent(server: FakeS3, monkeypatch: pytest.
         for client in (first, second, other):  # the first has an idle connection on the silent circuit
             client.request("GET", "http://storage.example", {}, max_bytes=4)
     assert [labels.index(label) for label in labels] == [0, 0, 2, 2, 4]
+
+
+BLOCK_PAGE = Reply(403, b"<html>blocked</html>", {"content-type": "text/html"})
+CUT = Reply(200, b"bo", {"content-length": "4"})
+
+
+@pytest.fixture
+def labels(server: FakeS3, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The circuit label of each dial. Every host leads to the server."""
+    dialled = list[str]()
+
+    def dial(_socks: Path, _host: str, _port: int, label: str, _silence_s: float) -> socket.socket:
+        dialled.append(label)
+        return socket.create_connection(("127.0.0.1", server.port))
+
+    monkeypatch.setattr(http, "plain_socket", dial)
+    return dialled
+
+
+@pytest.mark.parametrize(
+    ("host", "method", "reply", "requests"),
+    [
+        ("a.example", "POST", BLOCK_PAGE, 3),
+        ("a.example", "POST", Reply(403, b"<Error/>", {"content-type": "application/xml"}), 1),
+        ("a.example", "POST", Reply(403, b"wait", {"content-type": "text/plain", "retry-after": "9"}), 1),
+        ("a.example", "GET", CUT, 3),
+        ("a.example", "POST", CUT, 1),
+        ("a.onion", "GET", CUT, 1),
+        ("a.onion", "GET", BLOCK_PAGE, 1),
+    ],
+)
+def test_request_is_repeated_on_new_circuits_only_if_that_is_safe_and_can_help(
+    server: FakeS3, labels: list[str], host: str, method: str, reply: Reply, requests: int
+) -> None:
+    server.intercept = lambda _request: reply
+    with closing(HttpClient(Path(), "test", 600)) as client, suppress(HttpError):
+        client.request(method, f"http://{host}", {}, max_bytes=8)
+    assert len(server.requests) == len(set(labels)) == requests
+
+
+def test_no_circuit_is_tried_after_the_timeout(server: FakeS3, labels: list[str]) -> None:
+    server.script = [BLOCK_PAGE, CUT]
+    with closing(HttpClient(Path(), "test", -1)) as client:
+        assert client.request("GET", "http://a.example", {}, max_bytes=4).is_blocked
+        with pytest.raises(HttpError, match="was cut"):
+            client.request("GET", "http://a.example", {}, max_bytes=4)
+    assert len(labels) == 2
+
+
+def test_rate_limit_is_left_to_the_caller_who_then_gets_a_new_circuit(server: FakeS3, labels: list[str]) -> None:
+    server.script = [Reply(429)]
+    with closing(HttpClient(Path(), "test", 600)) as client:
+        statuses = [client.request("GET", "http://a.example", {}, max_bytes=4).status for _ in range(3)]
+    assert (statuses, len(labels), len(set(labels))) == ([429, 200, 200], 2, 2)

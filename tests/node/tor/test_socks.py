@@ -1,5 +1,6 @@
 """The SOCKS dialler against a fake SOCKS port: the bytes and writes of the handshake, and the error codes."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.net.endpoints import BadEndpointError, check_endpoint, format_endpoint, parse_endpoint
+from node.tor.http import HttpClient, HttpError
 from node.tor.onion import onion_of
 from node.tor.socks import DialFailedError, dial_onion
 from tests.node.tor.socks_port import Serve, socks_port
@@ -52,6 +54,18 @@ async def test_socks_error_has_code_and_retry_flag(code: int) -> None:
     assert failed.value.code == code
     assert failed.value.retry == (code in {1, 3, 4, 6, 0xF0, 0xF2, 0xF3, 0xF7, 0x42})
     assert ONION not in str(failed.value)  # logs must not reveal our peers
+
+
+@pytest.mark.parametrize(
+    ("code", "cause", "dials"),
+    [(2, "do not allow", 1), (4, "cannot resolve", 1), (5, "refuses connections to port 80", 3), (6, "timed out", 3)],
+)
+async def test_error_from_an_exit_has_its_own_meaning(code: int, cause: str, dials: int) -> None:
+    heard: list[bytes] = []
+    async with socks_port(answering(b"\x05\x02", b"\x01\x00\x05" + bytes([code]) + GRANTED[2:], heard=heard)) as socks:
+        with closing(HttpClient(socks, "test", 600)) as client, pytest.raises(HttpError, match=cause) as failed:
+            await client.fetch("POST", "http://a.example", {}, max_bytes=0)
+    assert (len(set(heard[1::2])), failed.value.retry) == (dials, code != 2)
 
 
 @pytest.mark.parametrize(

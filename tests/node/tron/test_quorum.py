@@ -334,7 +334,7 @@ async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Pa
     async with socks_port(serve) as socks, open_node("https://tron.example", socks) as node:
         with pytest.raises(UnavailableError, match="certificate verify failed"):
             await node.chain.solid()
-    assert asked_for == ["tron.example"]
+    assert asked_for == ["tron.example"] * 3, "other exits are tried"
 
 
 async def test_missing_tor_is_reported(monkeypatch: Any) -> None:
