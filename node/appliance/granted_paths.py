@@ -6,6 +6,7 @@ after it is unmounted outside, and hides the next disk at that mount point.
 
 import os
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,7 @@ from node.home.replica_location import replica_directories
 from node.home.settings import Config
 
 _MNT: Final = Path("/mnt")
+_IN_A_HOME: Final = re.compile("/home/[^/]+/.")
 
 
 def backup_locations(home: Home) -> list[str]:
@@ -28,12 +30,20 @@ def backup_locations(home: Home) -> list[str]:
 
 def written_folders(home: Home, config: Config) -> set[Path]:
     """Return the directories that the daemon writes to. It starts without them, so that it can report their disks."""
-    settings = (config.backup_to, config.store_chunks_to, os.path.dirname(config.alerts_file), *backup_locations(home))
-    folders = {folder.resolve() for folder in replica_directories(home)}
-    for folder in (Path(setting) for setting in settings if setting.startswith("/")):
-        # The sandbox would hide a symbolic link in a user's home.
-        folders.add(folder if is_hidden(folder) and not folder.is_relative_to(home.path) else folder.resolve())
+    return awaited_folders(home, config) | _directories(home, backup_locations(home))
+
+
+def awaited_folders(home: Home, config: Config) -> set[Path]:
+    """Return those whose disks the start waits for. Waiting for a backup disk that is away would only delay it."""
+    settings = (config.backup_to, config.store_chunks_to, os.path.dirname(config.alerts_file))
+    folders = {folder.resolve() for folder in replica_directories(home)} | _directories(home, settings)
     return {folder for folder in folders if folder != home.replicas or os.path.ismount(folder)}
+
+
+def _directories(home: Home, locations: Iterable[str]) -> set[Path]:
+    paths = (Path(location) for location in locations if location.startswith("/"))
+    # The sandbox would hide a symbolic link in a user's home.
+    return {path if is_hidden(path) and not path.is_relative_to(home.path) else path.resolve() for path in paths}
 
 
 def read_files(home: Home, config: Config) -> set[Path]:
@@ -57,7 +67,9 @@ def grant_for(home: Home, folder: Path) -> Path:
     point = mounts.missing_mount(folder) or next(filter(os.path.ismount, (folder, *folder.parents)))
     if home.path.is_relative_to(point) or (os.path.ismount(point) and point not in mounted_disks()):
         point = folder if os.path.exists(folder) else _likely_mount_point(folder)
-    return folder if is_hidden(point) or home.path.is_relative_to(point) else point
+    # A user's home, or all of /tmp, is never granted for the sake of one directory.
+    is_private = is_hidden(point) and not _IN_A_HOME.match(str(point))
+    return folder if is_private or home.path.is_relative_to(point) else point
 
 
 def _likely_mount_point(absent: Path) -> Path:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypedDict
 
 import consensus
-from node.appliance.granted_paths import backup_locations, grant_for, read_files, written_folders
+from node.appliance.granted_paths import awaited_folders, backup_locations, grant_for, read_files, written_folders
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
 from node.exits import UnavailableError, UsageError
@@ -126,8 +126,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     command = (*launcher_for(Path(command[0])), *command)
     config = real.config()
     credential = SEALED if closed else None
-    written = written_folders(real, config)
-    writes = {grant_for(real, folder) for folder in written}
+    writes = {grant_for(real, folder) for folder in written_folders(real, config)}
     folders = (real.store, real.chunks, real.chain)
     parts = {
         path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
@@ -145,7 +144,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
         reads=tuple(sorted(read_files(real, config))),
         parts=tuple(sorted(parts)),
         is_standalone=is_standalone,
-        folders=tuple(sorted(written)),
+        awaited=tuple(sorted(awaited_folders(real, config))),
     )
 
 
@@ -212,7 +211,12 @@ def served_home(installed: Path | None = None) -> Path | None:
         match = _HOME.search((installed or UNIT).read_text(encoding="utf-8"))
     except OSError:
         return None
-    return None if match is None else Path(re.sub(r"\\(.)", r"\1", match[1]).replace("%%", "%"))
+    return None if match is None else Path(unescape(match[1]))
+
+
+def unescape(quoted: str) -> str:
+    """Return the value that the text between the quotes of a unit's setting stands for."""
+    return re.sub(r"\\(.)", r"\1", quoted).replace("%%", "%")
 
 
 def uninstall() -> bool:

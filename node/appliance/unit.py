@@ -86,8 +86,8 @@ class Service:
     """Required parts of the data directory that are on another disk or behind a symbolic link."""
     is_standalone: bool = False
     """Whether the node may run without a network."""
-    folders: tuple[Path, ...] = ()
-    """The directories in `writes` that the node uses. Its start waits for their disks."""
+    awaited: tuple[Path, ...] = ()
+    """The directories in `writes` whose disks the start waits for."""
 
 
 def quote_value(text: str) -> str:
@@ -164,7 +164,7 @@ def _mounts(service: Service) -> list[str]:
     """Return the lines that delay the start until the disks are mounted, so that no empty mount point is used."""
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
-    mounts = [point for path in (*service.writes, *service.folders, *service.reads) for point in (path, *path.parents)]
+    mounts = [point for path in (*service.awaited, *service.reads) for point in (path, *path.parents)]
     if optional := " ".join(dict.fromkeys(name for point in mounts if (name := _mount_unit(point)))):
         # This is what WantsMountsFor= does from systemd 256 on. Units that do not exist are ignored.
         lines += ["# The node also runs without these disks.", f"Wants={optional}", f"After={optional}"]

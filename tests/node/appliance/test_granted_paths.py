@@ -33,11 +33,12 @@ def test_every_listed_destination_is_granted(home: Home) -> None:
     registry.remember_destination(home.backups, bucket, replace(home.config(), backup_keys_file="/etc/passwd"))
     home.settings.write_text(
         '[tor]\nmode = "system"\ncontrol = "/run/tor/control"\n[store]\nchunks_to = "/media/large/old"\n'
-        '[record]\ntimestamp_roots = "/root/roots.pem"\n[tron]\nnodes = "https://tron.example,key-file=/root/key"\n'
+        '[record]\ntimestamp_roots = "/run/user/7/roots.pem"\n[tron]\nnodes = "https://tron.example,key-file=/run/user/7/key"\n'
     )
     described = describe_service(home, "root", closed=False)
     assert [*map(str, described.writes)] == ["/media/ann", "/media/large", "/run/media/bob"]
-    assert [*map(str, described.reads)] == ["/etc/passwd", "/root/key", "/root/roots.pem"]
+    assert [*map(str, described.reads)] == ["/etc/passwd", "/run/user/7/key", "/run/user/7/roots.pem"]
+    assert described.awaited == (Path("/media/large/old"),)
     assert described.reach is Reach.LOOPBACK
     lines = unit(replace(described, home=Path("/srv/lucid"))).splitlines()
     assert {'ReadWritePaths="-/media/root"', 'BindReadOnlyPaths="-/dev/disk"'} <= {*lines}
@@ -59,6 +60,14 @@ def test_disk_is_granted_whole_whether_or_not_it_is_there(
         monkeypatch.setattr(os.path, "ismount", lambda path: path == point or is_mount(path))
         monkeypatch.setattr(granted_paths, "mounted_disks", lambda: [point])
     assert grant_for(home, point / "a/lucid") == tmp_path / granted
+
+
+@pytest.mark.parametrize(("point", "granted"), [("ann/disk", "ann/disk"), ("ann", "ann/disk/lucid")])
+def test_disk_in_a_home_is_granted_but_not_the_home(
+    home: Home, monkeypatch: pytest.MonkeyPatch, point: str, granted: str
+) -> None:
+    monkeypatch.setattr("node.home.mounts.missing_mount", lambda _path: Path("/home", point))
+    assert grant_for(home, Path("/home", "ann/disk/lucid")) == Path("/home", granted)
 
 
 def test_volume_is_identified_without_its_device_file(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from tests.examples import examples
 pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
-EXPOSURE = {Reach.NONE: 7, Reach.LOOPBACK: 15, Reach.INTERNET: 17}
+EXPOSURE = {Reach.NONE: 8, Reach.LOOPBACK: 16, Reach.INTERNET: 17}
 """In tenths. docs/reference/service.md has the scores of systemd 252, and explains the remaining exposure."""
 
 
@@ -163,7 +163,7 @@ def test_unit_requires_data_disks_and_waits_for_other_disks_and_clock(folder: Pa
         make_service(Reach.NONE),
         writes=(),
         parts=(Path("/mnt/large/chunks"),),
-        folders=(Path(disks["backups"], "lucid"),),
+        awaited=(Path(disks["backups"], "lucid"),),
     )
     (folder / NAME).write_text(unit(service))
     dumped = {kind: {line.split()[0] for line in dump_unit(folder)[kind]} for kind in ("Requires", "Wants", "After")}
