@@ -119,10 +119,15 @@ def _obstacle(made: Service, bridges: str) -> str:
     uid = pwd.getpwnam(made.user).pw_uid
     if uid in SHARED or uid in PEOPLE:
         return f"{made.user} is also used for other things on this machine, and the firewall needs a dedicated user"
-    asking = {"meek_lite", "snowflake", "webtunnel"} & {line.partition(" ")[0] for line in bridges.splitlines()}
-    if made.reach is Reach.INTERNET and asking:
-        return f"its bridges ({', '.join(sorted(asking))}) need the system's DNS resolver"
+    if blocked := blocked_bridges(made.reach, bridges):
+        return f"its bridges ({blocked}) need the system's DNS resolver"
     return "" if NFT.exists() else f"{not_installed('nftables', 'nftables')}, then repeat this command"
+
+
+def blocked_bridges(reach: Reach, bridges: str) -> str:
+    """Return the names of the transports that the firewall would stop, or an empty string."""
+    asking = {"meek_lite", "snowflake", "webtunnel"} & {line.partition(" ")[0] for line in bridges.splitlines()}
+    return ", ".join(sorted(asking)) if reach is Reach.INTERNET else ""
 
 
 def uninstall() -> None:

@@ -15,6 +15,7 @@ from typing import Final
 
 from node.alerts.findings import Finding
 from node.appliance import service
+from node.appliance.outdated_units import check_units
 from node.exits import CommandError
 from node.files.failures import load_failures
 from node.home.data_directory import Home, display
@@ -194,8 +195,9 @@ def _signed_times(home: Home) -> Iterator[tuple[str, float]]:
             yield "tor's latest list of relays", float(calendar.timegm(parsed))
 
 
-def boot(_home: Home) -> Iterator[Finding]:
+def boot(home: Home) -> Iterator[Finding]:
     """Check the systemd service, if one is installed."""
+    yield from check_units(home)
     if not service.UNIT.exists() or not service.BOOTED.exists():
         return
     try:

@@ -63,7 +63,7 @@ if [ "$1" = configure ]; then
     python{python} -I -m compileall -q -j0 -x '/(tests|SelfTest)/' {place}/lib >/dev/null || true
     if [ -d /run/systemd/system ]; then
         systemctl --system daemon-reload || true
-        if grep -qsF {place}/ /etc/systemd/system/lucid-access.service; then
+        if grep -qsF {place}/ /etc/systemd/system/lucid-node.service /etc/systemd/system/lucid-access.service; then
             {place}/bin/python -P -m node.access.desktops.unit_upgrade || true
         fi
         for unit in lucid-node.service lucid-access.service; do

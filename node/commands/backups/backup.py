@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from node.appliance.outdated_units import check_units
 from node.backup.deletions.erasure import erasing_afterwards
 from node.backup.options import options_from_config
 from node.backup.restores.trial import check_may_add
@@ -105,6 +106,8 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
     else:
         console.say(f"{added.name} gets automatic backups while Lucid runs.")
         offer_login_start(home, console, args.passphrase_file)
+    for finding in check_units(home):
+        console.warn(finding.mend)
     args.to = store.title  # it may have been given by its former name
     return _back_up_to(args, home, console, store, secrets)
 

@@ -9,12 +9,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from node.appliance.outdated_units import blocks_bridges, is_denied, reinstall_command
 from node.backup.options import effective_config
 from node.exits import ErrorId, UsageError, reason
 from node.home.data_directory import Home
 from node.home.settings import AUTO, SECTIONS, SETTINGS
 from node.home.settings_file import SettingsEdit, parse_setting
 from node.network_spec.membership import joined_network
+from node.text.console import shell_word
 from node.web.forms.refusals import FieldError, Refusal, refusal_of, untranslated
 from node.web.pages.i18n import translatable
 from node.web.settings.groups import HINTS, group_of
@@ -37,6 +39,7 @@ SECRET: Final = frozenset({"alerts_webhook", "tor_bridges", "tron_nodes"})
 """The settings that are never shown, because their values may contain a password or an API key."""
 LOCKED: Final = frozenset({"store_at"})
 """The settings that only a command can change, because data must move with them."""
+_WRITTEN_PATHS: Final = frozenset({"alerts_file", "backup_to", "store_chunks_to", "replicas_at"})
 _ALERT_SUFFIXES: Final = (".jsonl", ".log")
 
 
@@ -96,13 +99,22 @@ def _submitted(key: str, sent: Mapping[str, str]) -> str | None:
 def prepare_edit(home: Home, changes: Mapping[str, object], version: str) -> SettingsEdit:
     """Validate changes that come from a browser. Raises UsageError or UnavailableError."""
     for key, value in changes.items():
-        if (refusal := _refusal(home, key, value)) is not None:
+        if (refusal := _service_refusal(home, key, str(value)) or _refusal(home, key, value)) is not None:
             raise FieldError(f"{SETTINGS[key].path} {refusal}", untranslated(f"this {refusal}", (key, "to")))
-        if key in {"alerts_file", "backup_to", "store_chunks_to", "replicas_at"} and _is_inside(home, str(value)):
+        if key in _WRITTEN_PATHS and _is_inside(home, str(value)):
             message = f"{SETTINGS[key].path} is inside the data directory: choose another location"
             error = UsageError(message, ErrorId.INSIDE_DATA_DIRECTORY)
             raise FieldError(message, refusal_of(error, (key, "to"))) from error
     return SettingsEdit.prepare(home, changes, version)
+
+
+def _service_refusal(home: Home, key: str, value: str) -> str | None:
+    """Return what to run for a value that the service's sandbox or firewall would defeat."""
+    is_path = key in _WRITTEN_PATHS and value.startswith("/")
+    if not (is_denied(home, Path(value)) if is_path else key == "tor_bridges" and blocks_bridges(home, value)):
+        return None
+    first = f"run `lucid-node backup add {shell_word(value)}`" if key == "backup_to" else "set it in config.toml"
+    return f"is not yet allowed to the service: {first}, then run {reinstall_command(home)}"
 
 
 def _refusal(home: Home, key: str, value: Any) -> str | None:
