@@ -45,6 +45,26 @@ def test_bridge_lines_are_parsed_in_web_page_and_torrc_formats(tmp_path: Path) -
         bridges_of(tmp_path, f'mode = "system"\ncontrol = "/c"\nbridges = "{OBFS4}"')
 
 
+def test_advice_names_only_packages_that_debian_has(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(NoTransportError, match=r"not installed: download the Tor Expert Bundle from https://"):
+        torrc_of("webtunnel 192.0.2.3:443 url=https://bridge.example/path")
+    with pytest.raises(NoTransportError, match="not installed: apt-get install snowflake-client"):
+        torrc_of("snowflake 192.0.2.3:80")
+
+
+def test_snowflake_keeps_its_domain_fronting_with_every_client(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    line = "snowflake 192.0.2.3:80 url=https://broker.example/ fronts=a.example,b.example"
+    longest = f"{line} ice=".ljust(len("snowflake 192.0.2.3:80 ") + 510, "x")
+    (tmp_path / "snowflake-client").touch(0o700)
+    assert torrc_of(line).endswith(f"Bridge {line} front=a.example\n")
+    assert torrc_of(f"{line} front=c.example").endswith(f"Bridge {line} front=c.example\n")
+    assert torrc_of(longest).endswith(longest.replace("fronts=a.example,b.example", "front=a.example") + "\n")
+    (tmp_path / "lyrebird").touch(0o700)
+    assert torrc_of(longest).endswith(f"snowflake exec {tmp_path}/lyrebird\nBridge {longest}\n")
+
+
 def test_pluggable_transport_requires_its_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert torrc_of("") == ""
