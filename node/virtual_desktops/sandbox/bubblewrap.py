@@ -43,7 +43,10 @@ _MEMORY_SHARE: Final = 8
 """Each temporary directory may take one part in so many of the machine's memory."""
 _X_SOCKET: Final = "/tmp/.X11-unix/X"  # noqa: S108 - the path that X prescribes
 _ALIAS_OFFSET: Final = 10_000
-_PROFILE: Final = "abi <abi/4.0>, profile lucid-bwrap /usr/bin/bwrap flags=(unconfined) { userns, }"
+_PROFILE: Final = "abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }"
+"""It has the name of the profile that Ubuntu ships from 25.04 on, so that one replaces the other. Of two differently
+named profiles for one program, the kernel applies neither."""
+_PROFILES: Final = Path("/etc/apparmor.d")
 SYSTEM_FOLDERS: Final[dict[str, float]] = {
     "/usr": 3,
     **dict.fromkeys(("/bin", "/sbin", "/lib", "/lib32", "/lib64"), 2),
@@ -173,8 +176,13 @@ async def sandbox_problem(prefix: Sequence[str]) -> str:
 def namespace_remedy() -> str:
     """Return the sentence that says how to let bubblewrap create namespaces, also after a reboot."""
     if is_restricted_by_apparmor():
-        install = f"echo '{_PROFILE}' | sudo tee /etc/apparmor.d/lucid-bwrap && sudo systemctl reload apparmor"
-        return f"Allow it to create namespaces with `{install}`"
+        ours, ubuntus = _PROFILES / "lucid-bwrap", _PROFILES / "bwrap-userns-restrict"
+        # A reload would leave the profile of a removed or rewritten file in the kernel.
+        steps = [f"sudo apparmor_parser -R {ours}; sudo rm {ours}"] if ours.exists() else []
+        if not ubuntus.exists():
+            steps.append(f"echo '{_PROFILE}' | sudo tee {ours}")
+        steps.append(f"sudo apparmor_parser -r {ubuntus if ubuntus.exists() else ours}")
+        return f"Allow it to create namespaces with `{' && '.join(steps)}`"
     return (
         "It needs user namespaces: in /etc/sysctl.d, set user.max_user_namespaces=10000 and, on Debian, "
         "kernel.unprivileged_userns_clone=1, then run `sudo sysctl --system`"
