@@ -21,6 +21,7 @@ from typing import Final
 
 from node.appliance.access_units import SOCKETS
 from node.home.data_directory import Home
+from node.text.console import shell_word
 from node.virtual_desktops.sandbox.abstract_sockets import (
     SLIRP_RESOLVER,
     SocketBarrier,
@@ -178,10 +179,10 @@ def namespace_remedy() -> str:
     if is_restricted_by_apparmor():
         ours, ubuntus = _PROFILES / "lucid-bwrap", _PROFILES / "bwrap-userns-restrict"
         # A reload would leave the profile of a removed or rewritten file in the kernel.
-        steps = [f"sudo apparmor_parser -R {ours}; sudo rm {ours}"] if ours.exists() else []
+        steps = [f"sudo apparmor_parser -R {shell_word(ours)}; sudo rm {shell_word(ours)}"] if ours.exists() else []
         if not ubuntus.exists():
-            steps.append(f"echo '{_PROFILE}' | sudo tee {ours}")
-        steps.append(f"sudo apparmor_parser -r {ubuntus if ubuntus.exists() else ours}")
+            steps.append(f"echo '{_PROFILE}' | sudo tee {shell_word(ours)}")
+        steps.append(f"sudo apparmor_parser -r {shell_word(ubuntus if ubuntus.exists() else ours)}")
         return f"Allow it to create namespaces with `{' && '.join(steps)}`"
     return (
         "It needs user namespaces: in /etc/sysctl.d, set user.max_user_namespaces=10000 and, on Debian, "
