@@ -290,6 +290,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the node has a socket that bypasses Tor"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: TorUnrecommended
+        expr: max without (code) (lucid_finding{code=~"tor[.]unrecommended"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: tor needs an update"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PartFails
         expr: max without (code) (lucid_finding{code=~"part[.]failed"}) > 0
         for: 30m

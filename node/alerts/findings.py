@@ -13,6 +13,14 @@ DUPLICATE_IDENTITY: Final = (
 )
 
 
+def describe_unrecommended(version: str) -> str:
+    """Return the warning about a running tor that the consensus does not recommend."""
+    return (
+        f"the Tor network no longer recommends tor {version}, which may have security faults: "
+        "install your system's updates or run `lucid-node install-tor`, then restart Lucid"
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One problem that a check found."""

@@ -132,6 +132,7 @@ RULES: Final = (
     AlertRule(
         "PastTor", Severity.CRITICAL, "the node has a socket that bypasses Tor", ("leak.listening", "leak.connection")
     ),
+    AlertRule("TorUnrecommended", Severity.WARNING, "tor needs an update", ("tor.unrecommended",), HOUR_MS),
     AlertRule("PartFails", Severity.WARNING, "a component of the node keeps failing", ("part.failed",), 30 * MINUTE_MS),
     AlertRule("RetentionDue", Severity.INFO, "the retention policy will soon delete sessions", ("retention.due",)),
     AlertRule(

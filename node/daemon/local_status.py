@@ -71,4 +71,5 @@ def tor_summary(tor: Tor | None) -> TorSummary | None:
         "progress": now.progress,
         "version": now.version,
         "onions": len(now.onions),
+        "unrecommended": now.is_unrecommended,
     }

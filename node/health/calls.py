@@ -63,6 +63,7 @@ class TorSummary(TypedDict):
     progress: Annotated[int, "Bootstrap progress, in percent."]
     version: str
     onions: Annotated[int, "Published onion services."]
+    unrecommended: NotRequired[Annotated[bool, "Whether the Tor network no longer recommends this version."]]
 
 
 class ReplicaCounts(TypedDict):

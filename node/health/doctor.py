@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
-from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
+from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding, describe_unrecommended
 from node.appliance import firewall
 from node.control.client import (
     PATIENCE_S,
@@ -159,3 +159,5 @@ def _tor(summary: TorSummary | None) -> Iterator[Finding]:
     if summary is not None and summary["state"] != "up":
         why = summary["reason"] or "it is still connecting; try again in a minute"
         yield Finding(f"tor.{summary['state']}", f"the daemon's tor is {summary['state']}: {why}")
+    if summary is not None and summary.get("unrecommended"):
+        yield Finding("tor.unrecommended", describe_unrecommended(summary["version"]))

@@ -25,6 +25,9 @@ from node.tor.onion import Onion
 from node.tor.socks import DIAL_S
 
 VERSION_PUBLIC: Final = (0, 4, 9, 11)
+VERSION_ADVISED: Final = (0, 4, 9, 14)
+"""What `install-tor` aims for: it has further security fixes for onion services. Requiring it would lock absent owners
+out of their machines."""
 VERSION_PRIVATE: Final = (0, 4, 8)
 VERSION_SERVED: Final = (0, 4, 9)
 """The Tor Project announced that the public network would stop serving older versions in September 2026."""
@@ -69,6 +72,8 @@ class TorStatus:
     """Those of our onion services that clients cannot reach, each with the cause."""
     clock_warning: str = ""
     """Set while the clock is wrong, which may keep clients out although our own probes succeed."""
+    is_unrecommended: bool = False
+    """Whether the Tor network's consensus has stopped recommending this version, usually for a security fault."""
 
 
 class LatestStatus:
@@ -229,14 +234,19 @@ def is_nearby(torrc: str) -> bool:
     return is_private(torrc) and re.search(r"(?im)^[ \t]*LearnCircuitBuildTimeout[ \t]+1\b", torrc) is None
 
 
+def version_number(version: str) -> tuple[int, ...]:
+    """Return a version such as "0.4.8.10" in a form that can be compared. An unknown one is the oldest."""
+    match = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
+    return tuple(int(part or 0) for part in match.groups()) if match else (0,)
+
+
 def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None:
     """Raise TorOutdatedError if `version` (such as "0.4.8.10") is too old for the network.
 
     A private network has no untrusted relays, so the version in Ubuntu 24.04 is accepted there. On the public network
     it is accepted only with `allow_outdated`, which the error suggests only for versions that the relays still serve.
     """
-    match = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
-    number = tuple(int(part or 0) for part in match.groups()) if match else (0,)
+    number = version_number(version)
     least = VERSION_PRIVATE if private or allow_outdated else VERSION_PUBLIC
     if number < least:
         wanted = ".".join(map(str, least))

@@ -92,6 +92,7 @@ class SupervisedTor:
         self._wrong: dict[str, str] = {}
         self._status = LatestStatus(NOT_STARTED)
         self._version = ""
+        self._is_unrecommended = False
         self._ended = ""
         """The last output of the previous process, shown until the new one responds."""
         self._phase = ""
@@ -200,6 +201,7 @@ class SupervisedTor:
             nursery.start_soon(self._heart.count, control)
             nursery.start_soon(self._advise_when_stalled)
             await self._bootstrap(control, events)
+            await self._check_recommendation(control)
             for onion, secret in list(self._secrets.items()):
                 await control.add_reader(onion, secret)
             self._session = control, nursery
@@ -208,6 +210,8 @@ class SupervisedTor:
                 self._update_status()
                 async for event in events:
                     self._note(event)
+                    if event.words[1:2] in (["CONSENSUS_ARRIVED"], ["DANGEROUS_VERSION"]):
+                        await self._check_recommendation(control)
                 raise TorClosedError(await control.wait_closed())
             finally:
                 self._session = None
@@ -223,6 +227,12 @@ class SupervisedTor:
             else:
                 self._note(event)
         raise TorClosedError(await control.wait_closed())
+
+    async def _check_recommendation(self, control: TorControl) -> None:
+        """Ask whether the consensus recommends tor's version. tor's own event may have come before we connected."""
+        with suppress(TorCommandError, ControlProtocolError, TorUnresponsiveError):  # it is only a warning
+            self._is_unrecommended = await control.info("status/version/current") in {"obsolete", "unrecommended"}
+            self._update_status()
 
     async def _advise_when_stalled(self) -> None:
         """Add advice to the status whenever bootstrapping stands still. Without a route, tor gives no warning."""
@@ -345,6 +355,7 @@ class SupervisedTor:
                 is_unreachable,
                 outages=self._ours.outages(common),
                 clock_warning=self._wrong.get(CLOCK, ""),
+                is_unrecommended=self._is_unrecommended,
             )
         )
 

@@ -11,6 +11,8 @@ import pytest
 import trio
 import trio.testing
 
+from node.daemon.local_status import tor_summary
+from node.health import doctor
 from node.tor import dials, heartbeat
 from node.tor.interface import (
     ManagedTor,
@@ -36,6 +38,7 @@ class Script:
 
     def __init__(self, seeds: list[bytes]) -> None:
         self.version = "0.4.9.11"
+        self.verdict = "recommended"
         self.phase = 'NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY="Done"'
         self.read, self.has_traffic, self.relays = 0, True, {"$A", "$B"}
         self.has_descriptors, self.slow = True, False
@@ -53,6 +56,8 @@ class Script:
         match line.split():
             case ["GETINFO", "version"]:
                 return f"250-version={self.version}\r\n250 OK\r\n".encode()
+            case ["GETINFO", "status/version/current"]:
+                return f"250-status/version/current={self.verdict}\r\n250 OK\r\n".encode()
             case ["GETINFO", "status/bootstrap-phase"]:
                 return f"250-status/bootstrap-phase={self.phase}\r\n250 OK\r\n".encode()
             case ["GETINFO", "network-liveness"]:
@@ -130,6 +135,17 @@ async def test_outdated_tor_is_rejected_on_public_network_unless_allowed(
         async with scripted([], None, old) as (_, fake, _):
             await trio.sleep_forever()
     assert sent(fake, "ADD_ONION") == 0
+
+
+async def test_version_that_the_consensus_does_not_recommend_is_only_a_warning(autojump_clock):
+    async with scripted([], None, lambda script: setattr(script, "verdict", "obsolete")) as (tor, fake, script):
+        assert (await until(tor, lambda status: status.state is TorState.UP)).is_unrecommended
+        assert [finding.code for finding in doctor._tor(tor_summary(tor))] == ["tor.unrecommended"]
+        for script.verdict, event in (("new in series", "CONSENSUS_ARRIVED"), ("unrecommended", "DANGEROUS_VERSION")):
+            before = tor.status()
+            await fake.send(f"650 STATUS_GENERAL WARN {event}\r\n".encode())
+            status = await tor.changed(before)
+            assert (status.state, status.is_unrecommended) == (TorState.UP, not before.is_unrecommended)
 
 
 async def test_bootstrap_progress_is_reported_with_tor_warnings(autojump_clock: trio.testing.MockClock) -> None:
