@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UnavailableError
-from node.tor.interface import TorOutdatedError, ensure_version
+from node.tor.interface import VERSION_ADVISED, VERSION_PUBLIC, version_number
 
 REPOSITORY: Final = "https://deb.torproject.org/torproject.org"
 SIGNING_KEY: Final = "A3C4F0F979CAA22CDBA8F512EE8CBC9E886DDD89"
@@ -42,11 +42,12 @@ def installed_version() -> str | None:
 
 def is_supported(version: str | None) -> bool:
     """Return whether Lucid accepts this version of tor on the public network."""
-    try:
-        ensure_version(version or "", private=False, allow_outdated=False)
-    except TorOutdatedError:
-        return False
-    return True
+    return version_number(version or "") >= VERSION_PUBLIC
+
+
+def is_advised(version: str | None) -> bool:
+    """Return whether this version of tor has the security fixes that Lucid knows of."""
+    return version_number(version or "") >= VERSION_ADVISED
 
 
 def check_apt() -> None:
@@ -58,19 +59,30 @@ def check_apt() -> None:
 
 
 def install(report: Callable[[str], None]) -> bool:
-    """Install a supported tor, and return whether the Tor Project's repository was added. Raises UnavailableError."""
+    """Install a current tor, and return whether the Tor Project's repository was added. Raises UnavailableError.
+
+    If that repository fails, a supported version from the distribution is still better than an unusable tor.
+    """
+    before = installed_version()
     _run_as_root("true")
     report("Updating the package lists …")
     with suppress(UnavailableError):  # one unreachable source of other software must not prevent the rest
         _run_as_root(*_APT_GET, "update")
-    needs_repository = not is_supported(_candidate())
+    needs_repository = not is_advised(candidate := _candidate())
     if needs_repository:
         report(f"Adding {REPOSITORY} …")
-        _add_repository()
+        try:
+            _add_repository()
+        except UnavailableError as error:
+            if is_supported(before) or not is_supported(candidate):
+                raise
+            report(f"Using your distribution's tor {candidate}, because the repository failed: {error}")
+            needs_repository = False
+    is_expected = is_advised if is_advised(_candidate()) else is_supported
     report("Installing tor …")
     with _service_left_off():
         _install_packages("tor", *([KEYRING_PACKAGE] if needs_repository else []))
-    if not is_supported(version := installed_version()):
+    if not is_expected(version := installed_version()):
         raise UnavailableError(
             f"apt installed tor, but {shutil.which('tor') or 'tor'} still has version {version or 'unknown'}: "
             "remove that copy, or put /usr/bin before it in PATH"
@@ -79,7 +91,7 @@ def install(report: Callable[[str], None]) -> bool:
 
 
 def _add_repository() -> None:
-    """Add the Tor Project's repository. If it does not provide a supported tor, restore apt's configuration."""
+    """Add the Tor Project's repository. If it does not provide a current tor, restore apt's configuration."""
     keyring = _apt_directory("Dir") / "usr/share/keyrings" / f"{KEYRING_PACKAGE}.gpg"
     source = _apt_directory("Dir::Etc::sourceparts") / "tor.list"
     architecture = _run("dpkg", "--print-architecture").decode().strip()
@@ -95,7 +107,7 @@ def _add_repository() -> None:
             # Without Error-Mode, an unreachable source is only a warning.
             *("-o", "APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any", "update"),
         )
-        if not is_supported(version := _candidate()):
+        if not is_advised(version := _candidate()):
             raise UnavailableError(
                 f"even with {REPOSITORY}, apt offers only tor {version or '(none)'} for {_codename()} on "
                 f"{architecture}: look for a pin with `apt-cache policy tor`, or upgrade the system"

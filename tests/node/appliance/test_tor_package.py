@@ -20,7 +20,7 @@ from node.appliance import tor_package
 from node.cli import main
 
 pytestmark = [pytest.mark.component, pytest.mark.extended]
-OLD, NEW = "0.4.8.10", "0.4.9.11"
+OLD, SUPPORTED, NEW = "0.4.8.10", "0.4.9.11", "0.4.9.14"
 
 
 def output(*command: str | Path, data: bytes = b"") -> bytes:
@@ -156,6 +156,20 @@ def test_tor_is_upgraded_from_the_tor_project_only_after_consent(
     assert b'Origins-Pattern:: "origin=TorProject"' in output("apt-config", "dump")
     assert main(["install-tor", "--json"]) == 0
     assert json.loads(capsys.readouterr().out.splitlines()[-1])["changed"] is False
+
+
+def test_supported_tor_is_a_fallback_and_is_upgraded_with_consent(machine, signers, capsys):
+    publish(machine.ubuntu, signers[1], {"tor": SUPPORTED})
+    shutil.rmtree(machine.root / "var/lib/apt/lists")
+    before = machine.configuration()
+    unreachable = machine.tor_project.rename(machine.root / "unreachable")
+    for words, code in ((["--yes"], 0), ([], 0), (["--yes"], 3)):
+        assert main(["install-tor", *words]) == code
+        assert ("upgrade to 0.4.9.14 or newer" in capsys.readouterr().err) == (code == 0)
+        assert (machine.configuration(), tor_package.installed_version()) == (before, SUPPORTED)
+    unreachable.rename(machine.tor_project)
+    assert main(["install-tor", "--yes"]) == 0
+    assert tor_package.installed_version() == NEW
 
 
 def test_distribution_is_preferred_and_a_new_service_stays_off(
