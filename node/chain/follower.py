@@ -10,6 +10,7 @@ Payloads missing from the executor, for example after its directory was lost, ar
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
 import trio
@@ -28,6 +29,7 @@ from node.chain.executor import Executor, PayloadRefusedError, TransactionAt, Wo
 from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
+from node.files.failures import FailureStreak
 from node.net.host import Host
 from node.overlay.consensus.agreement import MempoolChanged, PayloadBuilt, PayloadJudged
 from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
@@ -81,12 +83,15 @@ class Chain:
         executor: Executor,
         secret: bytes,
         log: EventLog,
+        root: Path,
         former: Sequence[bytes] = (),
     ) -> None:
         self._host = host
         self.participant = participant
         self.executor = executor
         self._log = log
+        self._unchecked = FailureStreak(root, "payloads.check")
+        self._unbuilt = FailureStreak(root, "payloads.build")
         self._account = address_of(secret)
         """The account whose balance is refreshed whenever the head moves."""
         self._keys = {address_of(key): key for key in (*former, secret)}
@@ -181,16 +186,19 @@ class Chain:
             # An ancestor was not stored here. That is not the proposer's fault, and a restart fetches it again.
             remedy = "restart the node to fetch the missing blocks from its peers"
             self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=remedy)
+            self._unchecked.add(f"new blocks cannot be checked, because earlier ones are missing: {remedy}")
             return
         except WorkerCrashedError as error:
             remedy = "check the free memory; the node fetches the block again if others build on it"
             self._log.error("payload.unchecked", slot=header.slot, reason=str(error), mend=remedy)
+            self._unchecked.add(f"new blocks cannot be checked ({error}): check the free memory")
             self._host.submit(PayloadJudged(asked.call, None))
             return
         except PayloadRefusedError as error:
             self._log.warning("payload.refused", slot=header.slot, proposer=header.entity, reason=str(error))
             self._host.submit(PayloadJudged(asked.call, False))
             return
+        self._unchecked.reset()
         self._host.submit(PayloadJudged(asked.call, True))
 
     async def _build(self, asked: BuildPayload) -> None:
@@ -209,9 +217,11 @@ class Chain:
             self._log.error(
                 "payload.unbuilt", slot=terms.slot, reason=str(error), mend="the pending transactions have been dropped"
             )
+            self._unbuilt.add(f"this node cannot build its blocks ({error}): check the free memory, and update it")
             self.mempool = Mempool()
             self._notify_mempool_state()
             return
+        self._unbuilt.reset()
         self._host.submit(PayloadBuilt(asked.call, name, payload))
 
     async def _sign_calls(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:

@@ -22,6 +22,7 @@ from node.chain.follower import Chain
 from node.chain.outbox_rows import OUTBOX, read_wanted
 from node.control.server import ControlServer
 from node.exits import CommandError
+from node.files.failures import FailureStreak
 from node.home.settings import AUTO
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
@@ -102,6 +103,8 @@ class ChainRetention:
         self._chain = chain
         self._trust = genesis_trust(law_of(terms))
         self._log = log
+        self._unproven = FailureStreak(opened.home.path, "evidence")
+        self._evidence_problem = ""
         self._closing = closing
         self._earnings = RewardsApi(chain, accounts, now, opened.store)
         self._earnings.register(control)
@@ -190,6 +193,7 @@ class ChainRetention:
         too long, and gets none.
         """
         again = False
+        self._evidence_problem = ""
         async for session, rows in self._sessions_without_evidence():
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
             blocks = [call.block for call in wanted if call.name]
@@ -198,6 +202,10 @@ class ChainRetention:
                 is_kept = len(blocks) == len(wanted) or first - min(blocks) >= self._blocks // 2
                 is_kept = is_kept and await self._store_session_evidence(session, rows)
                 again |= not is_kept and first - min(blocks) < self._blocks // 2
+        if self._evidence_problem:
+            self._unproven.add(self._evidence_problem)
+        else:
+            self._unproven.reset()
         return not again
 
     async def _sessions_without_evidence(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
@@ -224,6 +232,10 @@ class ChainRetention:
             row = await trio.to_thread.run_sync(self._gather_evidence, session, _FetchedRows(rows, self._store))
         except (NotAnchoredError, MalformedError, OSError) as error:
             self._log.warning("chain.unproven", session=session, reason=str(error))
+            self._evidence_problem = (
+                f"the proof of session {session.hex()[:8]} cannot be saved before its blocks are pruned ({error}): "
+                "run `lucid-node scrub`, or raise chain.keep"
+            )
             return False
         await self._store.commit([Put(EVIDENCE, key, part) for key, part in split_evidence(session, row).items()])
         return True

@@ -216,7 +216,7 @@ class DaemonContext:
         executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some disk space")
         keys = self.opened.secrets
         participant = self.peer.agreement.participant
-        return Chain(self.host, participant, executor, keys.account_key, self.log, keys.former)
+        return Chain(self.host, participant, executor, keys.account_key, self.log, self.opened.home.path, keys.former)
 
     def _anchoring(self) -> SessionAnchorer | None:
         """Create the component that anchors this node's sessions on the chain."""

@@ -87,7 +87,7 @@ class StorageServices:
         )
         sources = (survey, restore, reader, self.annotations, self.replication)
         self.restoration = Restoration(library, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
-        self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log)
+        self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log, opened.home.path)
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log, peer.shedding)
         self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))
         self.index.is_cataloged = self.catalog.is_safe

@@ -14,6 +14,12 @@ from node.runtime.ownership import as_owner
 from pipeline import durable
 
 FAILURES_DIRECTORY: Final = "failures"
+PART: Final = "part"
+"""The kind of activity under which the supervisor reports a task that keeps failing."""
+TOR_VERSION: Final = "tor-version"
+"""The activity under which the access service reports a tor that is no longer recommended."""
+LASTING_ATTEMPTS: Final = 3
+"""So many failures in a row are no longer put down to chance, or to one peer's input."""
 
 
 def _parse(data: bytes) -> str:
@@ -52,6 +58,27 @@ def reporting_failure(root: Path, activity: str, what: str) -> Iterator[None]:
         report_failure(root, activity, f"{what}: {error}")
     else:
         clear_failure(root, activity)
+
+
+class FailureStreak:
+    """An activity that is reported only if it fails repeatedly. Counting starts again with each instance."""
+
+    def __init__(self, root: Path, activity: str) -> None:
+        self._root = root
+        self._activity = activity
+        self.count = 0
+        clear_failure(root, activity)
+
+    def add(self, message: str) -> None:
+        """Count a failed attempt, and report it if the failure has lasted."""
+        self.count += 1
+        if self.count >= LASTING_ATTEMPTS:
+            report_failure(self._root, self._activity, message)
+
+    def reset(self) -> None:
+        """End the streak and its report, because an attempt has succeeded."""
+        self.count = 0
+        clear_failure(self._root, self._activity)
 
 
 def report_failure(root: Path, activity: str, message: str) -> None:

@@ -22,13 +22,14 @@ from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_fa
 from node.backup_destinations.registry import load_receipts
 from node.control.client import answers, has_process
 from node.exits import CommandError, reason
-from node.files.failures import kind_of
+from node.files.failures import PART, TOR_VERSION, kind_of
 from node.files.state_file import DamageScan, OnDamage
 from node.health.history import HISTORY
 from node.health.status import count_overdue, describe_overdue, failed_work, newest_rows, protection_status
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.trial_restore import is_restored
+from node.payouts.batches.send_problems import read_problems
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
@@ -106,8 +107,14 @@ def check_failures(home: Home) -> Iterator[Finding]:
             yield Finding("replicas.disk", message)
         elif kind_of(activity) == OVERDUE:
             yield Finding("upkeep.overdue", message)
+        elif activity == TOR_VERSION:
+            yield Finding("tor.unrecommended", message)
+        elif kind_of(activity) == PART:
+            yield Finding("part.failed", message)
         else:
             yield Finding("work.failed", message)
+    for period, problem in read_problems(home.payrolls).items():
+        yield Finding("work.failed", f"the payouts of period {period} are held up: {problem}")
 
 
 def vault_file(home: Home) -> Generator[Finding, None, bool | None]:

@@ -49,8 +49,11 @@ _NETWORK_ACTIVITIES: Final = frozenset(
     {
         "checkpoint",
         "contacts",
+        "evidence",
         "final-block",
+        "index-log",
         "onion",
+        "payloads",
         "payout-problem",
         "payouts-due",
         "traffic",

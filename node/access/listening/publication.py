@@ -8,7 +8,9 @@ from typing import Final
 import trio
 
 from node.access.devices import AccessRecord
+from node.alerts.findings import describe_unrecommended
 from node.exits import CommandError, UnavailableError
+from node.files.failures import TOR_VERSION, FailureStreak, clear_failure, report_failure
 from node.home.data_directory import Home
 from node.net.http import NoHttp, send_request
 from node.runtime.log import EventLog
@@ -38,6 +40,8 @@ class Publication:
         self._changed = trio.Event()
         self.tor: Tor | None = None
         self._startup = Reachability()
+        self._failures = FailureStreak(home.path, "access-tor")
+        clear_failure(home.path, TOR_VERSION)
         nursery.start_soon(self._run)
 
     @property
@@ -84,6 +88,7 @@ class Publication:
     async def _run(self) -> None:
         while True:
             while self._wanted is None:
+                self._failures.reset()
                 await self._wait_for_change()
             self._startup = Reachability(problem="tor: starting")
             try:
@@ -92,8 +97,10 @@ class Publication:
             except (CommandError, NoTorProcessError, OSError) as error:
                 self._startup = Reachability(AddressState.UNREACHABLE, str(error))
                 self._log.warning("access.tor_failed", reason=str(error))
+                self._failures.add(f"no device can come in, because tor does not start: {error}")
                 await trio.sleep(RETRY_S)
             finally:
+                clear_failure(self._home.path, TOR_VERSION)
                 self.tor = None
 
     async def _serve(self, command_tor: CommandTor) -> None:
@@ -108,7 +115,9 @@ class Publication:
     async def _publish(self, command_tor: CommandTor) -> None:
         tor = await command_tor.start()
         self.tor = await command_tor.connected(lambda _progress: self._note_startup(tor))
+        self._failures.reset()
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._report_version, tor)
             while True:
                 if service := self._wanted:
                     nursery.start_soon(self._announce, tor, service)
@@ -117,6 +126,15 @@ class Publication:
                 if service:
                     await tor.withdraw(onion_of(service.seed))
                     self._log.info("access.withdrawn")
+
+    async def _report_version(self, tor: Tor) -> None:
+        status = tor.status()
+        while True:
+            if status.is_unrecommended:
+                report_failure(self._home.path, TOR_VERSION, describe_unrecommended(status.version))
+            else:
+                clear_failure(self._home.path, TOR_VERSION)
+            status = await tor.changed(status)
 
     async def _announce(self, tor: Tor, service: OnionService) -> None:
         self._log.info("access.publishing")

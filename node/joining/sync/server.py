@@ -17,6 +17,7 @@ from consensus.history.snapshot import LAST, PROOF, SNAPSHOT_EPOCHS
 from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
 from node.chain.follower import Chain
+from node.files.failures import FailureStreak
 from node.home.data_directory import Home
 from node.joining.sync.install import run_worker
 from node.joining.sync.protocol import (
@@ -67,6 +68,7 @@ class SyncServer:
         self._wanted = trio.Event()
         self._prepared = trio.Event()
         self._position: TrustedBlock | None = None
+        self._failures = FailureStreak(home.path, "checkpoint.offer")
 
     def position(self) -> TrustedBlock:
         """Return this node's last final block."""
@@ -76,13 +78,15 @@ class SyncServer:
         return self._position
 
     async def run(self) -> None:
-        """Keep a checkpoint file while peers ask for one."""
+        """Keep a checkpoint file while peers ask for one. A failed attempt is repeated without a further request."""
         while True:
-            with trio.move_on_after(UNUSED_S):
+            with trio.move_on_at(self._next_attempt if self._failures.count else trio.current_time() + UNUSED_S):
                 await self._wanted.wait()
-            if self._wanted.is_set():
+            if self._wanted.is_set() or self._failures.count:
                 if self._is_outdated():
                     await self._prepare()
+                elif trio.current_time() >= self._next_attempt:  # the file that failed is no longer needed
+                    self._failures.reset()
             elif self._store.peek(PROOF, (LAST,)) is not None:  # it can be written again
                 self._offer = None
                 self._home.offered_checkpoint.unlink(missing_ok=True)
@@ -105,8 +109,10 @@ class SyncServer:
         output = await run_worker("save", self._home, self._home.offered_checkpoint)
         if isinstance(output, bytes):
             self._offer = unpack(CheckpointOffer, output)
+            self._failures.reset()
         else:
-            self._log.info("checkpoint.unavailable", reason=output.error)
+            self._log.warning("checkpoint.unavailable", reason=output.error)
+            self._failures.add(f"no checkpoint can be written for new and lagging nodes: {output.error}")
 
     async def serve(self, stream: PeerStream) -> None:
         """Answer one request."""

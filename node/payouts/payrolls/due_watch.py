@@ -10,7 +10,7 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import FeeRule
 from node.exits import CheckFailedError, CommandError
-from node.files.failures import reporting_failure
+from node.files.failures import FailureStreak, reporting_failure
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayrollPayment
 from node.payouts.batches.chain_state import find_paid, read_holders
@@ -45,19 +45,26 @@ class DueWatcher:
         self._paid = dict[int, set[Address]]()
         """The accounts that are known to be paid in each of the other periods."""
         self._problem = ""
+        self._has_failed = False
 
     async def run(self, outbox: TronOutbox, epoch_s: float) -> None:
         """Check at intervals, and as soon as this node has sent something, until cancelled."""
         due = list[DuePeriod]()
+        failures = FailureStreak(self._payrolls.folder.parent, "payouts-due.check")
         while True:
             pause_s = max(min(SLOWEST_S, epoch_s), FASTEST_S, S_PER_PAYMENT * sum(one["payments"] for one in due))
             with trio.move_on_after(pause_s):
                 await outbox.wait_changed()
                 await outbox.wait_all([*outbox.with_prefix(())])
+            self._has_failed = False
             try:
                 due = await self.check()
             except CommandError as error:
                 self._note(error)
+            if self._has_failed:
+                failures.add(f"the payouts that are due cannot be determined: {self._problem}")
+            else:
+                failures.reset()
 
     async def check(self) -> list[DuePeriod]:
         """Store and return the periods that are due. Raises CommandError."""
@@ -114,6 +121,7 @@ class DueWatcher:
         return [payment for payment in addressed if not holders[payment.to].is_frozen]
 
     def _note(self, error: CommandError) -> None:
+        self._has_failed = True
         if str(error) != self._problem:
             self._problem = str(error)
             self._log.warning("payout.unchecked", reason=self._problem)

@@ -10,12 +10,14 @@ any order, and again after a crash. See docs/internals/architecture.md.
 """
 
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import trio
 
 from consensus.backoff import doubled
 from consensus.ids import NodeId
+from node.files.failures import FailureStreak
 from node.net.host import Host
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.logs import TABLE as LOGS
@@ -46,6 +48,7 @@ class IndexSync:
         annotations: Annotations,
         reader: CatalogReader,
         log: EventLog,
+        root: Path,
     ) -> None:
         self._me = me
         self._store = store
@@ -53,6 +56,7 @@ class IndexSync:
         self._annotations = annotations
         self._reader = reader
         self._log = log
+        self._refusals = FailureStreak(root, "index-log")
         self._devices = set[NodeId]()
         """Authors whose logs name a master key of the owner. Only their logs are parsed."""
         self._changed = set[NodeId]()
@@ -87,8 +91,10 @@ class IndexSync:
                 await self._index.renew()
             except IndexLogWriteError as refusal:
                 self._log.warning("index.refused", reason=refusal)
+                self._refusals.add(f"changes to the list of sessions do not reach other nodes: {refusal}")
                 await trio.sleep(RETRY_S)
                 continue
+            self._refusals.reset()
             with trio.move_on_after(RENEW_S if self._store.peek(CATALOG, ERASE_LOG) is None else RETRY_S):
                 await stirred.wait()
 

@@ -2,16 +2,20 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Final
 
 import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.exits import UnavailableError
+from node.files.failures import clear_failure, report_failure
 from node.runtime.log import EventLog
 from node.sessions.library import SessionLibrary, close_one, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import load_one
+
+_UNCLOSED: Final = "open-session"
 
 
 class OpenSessions:
@@ -32,6 +36,8 @@ class OpenSessions:
         self._checking = trio.Lock()
         self._open: dict[SessionId, None] = {}
         """The sessions that were open at the last check."""
+        self._root = library.journals.path.parent
+        clear_failure(self._root, _UNCLOSED)  # each daemon tries again
         self.unclosable = set[SessionId]()
         """The sessions that were reported as damaged or impossible to close; they wait for the next start."""
 
@@ -90,6 +96,8 @@ class OpenSessions:
             manifest = await close_one(self._library, kept, self._now)
         except UnavailableError as problem:
             self._log.warning("session.unclosed", session=session, reason=problem)
+            remedy = "restart the node to try again"
+            report_failure(self._root, _UNCLOSED, f"session {session.hex()[:8]} cannot be closed ({problem}): {remedy}")
             self._give_up(session)
             return
         self._log.warning("session.interrupted", session=session, chunks=manifest.chunk_count)

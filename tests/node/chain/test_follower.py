@@ -4,6 +4,7 @@ import json
 from io import StringIO
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -21,6 +22,7 @@ from node.chain.execution.transactions import read, sign
 from node.chain.executor import PayloadRefusedError, WorkerCrashedError
 from node.chain.follower import TOPIC, Chain
 from node.ethereum.secp256k1 import address_of
+from node.files.failures import load_failures
 from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
 from node.overlay.pubsub.topics import Delivered, Publish
 from node.runtime.log import EventLog
@@ -33,7 +35,8 @@ SECRET = b"\1" * 32
 class FollowerHarness:
     """Two blocks and a fake that acts as executor, host and consensus participant and records the calls it gets."""
 
-    def __init__(self) -> None:
+    def __init__(self, root) -> None:
+        self.root = root
         self.told: list[Any] = []
         self.known: set[bytes] = set()
         self.replayed: list[bytes] = []
@@ -49,7 +52,7 @@ class FollowerHarness:
             self.blocks.append(block)
         self.finalised = SimpleNamespace(past=SimpleNamespace(genesis=BUILDER.genesis.id))
         self.out = StringIO()
-        self.chain = Chain(self, self, self, SECRET, EventLog(out=self.out, as_json=True))  # type: ignore[arg-type]
+        self.chain = Chain(self, self, self, SECRET, EventLog(out=self.out, as_json=True), root)  # type: ignore[arg-type]
 
     def on_fact(self, *_: object) -> None:
         pass
@@ -92,8 +95,8 @@ def name_of(block: Block) -> Digest:
 
 
 @pytest.fixture
-def harness() -> FollowerHarness:
-    return FollowerHarness()
+def harness(tmp_path) -> FollowerHarness:
+    return FollowerHarness(tmp_path)
 
 
 async def test_payload_with_known_parent_is_accepted_or_rejected_at_once(harness: FollowerHarness) -> None:
@@ -110,6 +113,25 @@ async def test_crashing_worker_gives_no_verdict(harness):
 
     harness.validate = crash
     assert await harness.asked() == [PayloadJudged(7, None)]
+
+
+async def test_lasting_failures_of_the_executor_are_reported_and_invalid_blocks_are_not(harness, monkeypatch):
+    terms = PayloadAttributes(named(1), 2, named(2), address_of(SECRET), named(3), (), None, ())
+    monkeypatch.setattr(oracle_updates, "orders", AsyncMock(return_value=[]))
+
+    async def reported_after(attempts):
+        for _ in range(attempts):
+            await harness.asked()
+            await harness.chain._build(BuildPayload(7, terms, None))
+        return set(load_failures(harness.root))
+
+    harness.known, harness.refuses = {b"parent"}, True
+    assert await reported_after(3) == set()
+    harness.validate = harness.build = AsyncMock(side_effect=WorkerCrashedError("killed"))
+    assert await reported_after(2) == set()
+    assert await reported_after(1) == {"payloads.check", "payloads.build"}
+    harness.validate = harness.build = AsyncMock(return_value=(named(9), b""))
+    assert await reported_after(1) == set()
 
 
 async def test_lost_parent_is_reexecuted_from_stored_blocks(harness: FollowerHarness) -> None:
@@ -144,7 +166,7 @@ async def test_minting_is_signed_by_registered_account(
 
     monkeypatch.setattr(oracle_updates, "orders", orders)
     former = b"\2" * 32
-    harness.chain = Chain(harness, harness, harness, SECRET, EventLog(out=harness.out), [former])  # type: ignore[arg-type]
+    harness.chain = Chain(harness, harness, harness, SECRET, EventLog(out=harness.out), harness.root, [former])  # type: ignore[arg-type]
     for recipient, payer in ((former, former), (SECRET, SECRET), (b"\3" * 32, SECRET)):
         terms = PayloadAttributes(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
         await harness.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]

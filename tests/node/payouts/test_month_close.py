@@ -23,6 +23,7 @@ from node.chain.execution.genesis import ADDRESSES
 from node.chain.old_blocks import export_receipts, import_payloads
 from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.home.settings import Config
 from node.payouts.books.received import STEP_MS, PaymentsSeen, SeenPayment, find_payments
 from node.payouts.payrolls import period_close
@@ -213,7 +214,7 @@ async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path
     hall.participant.tree = Mock(**{"parent.return_value.checkpoint.rules": 2})
     chain = SimpleNamespace(participant=hall.participant, executor=AsyncMock())
     await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])
-    opened = Mock(store=store, config=Config(chain_keep="1 block"))
+    opened = Mock(home=Home(tmp_path), store=store, config=Config(chain_keep="1 block"))
     with patch("node.daemon.chain_retention.RewardsApi", autospec=True):
         periods = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)
         kept = ChainRetention(opened, TERMS, chain, periods, [ME], Mock(), int, EventLog("error"))
@@ -245,11 +246,13 @@ def test_balances_match_the_token_contract() -> None:
     ("settings", "rules", "asked"),
     [({}, 3, [("prune", 0, 24, True)]), ({}, 2, []), ({"chain_keep": ""}, 3, []), ({"rpc": "127.0.0.1:1"}, 3, [])],
 )
-async def test_node_with_all_blocks_prunes_only_unwanted_states(settings, rules, asked, autojump_clock) -> None:
+async def test_node_with_all_blocks_prunes_only_unwanted_states(
+    settings, rules, asked, autojump_clock, tmp_path
+) -> None:
     chain = Mock(executor=AsyncMock())
     chain.participant.tree.parent.return_value.checkpoint.rules = rules
     chain.participant.finalised.past = SimpleNamespace(height=30, height_of=lambda _block: 24)
-    opened = Mock(store=MemoryStore(), config=Config(backup_chain=True, **settings))
+    opened = Mock(home=Home(tmp_path), store=MemoryStore(), config=Config(backup_chain=True, **settings))
     with patch("node.daemon.chain_retention.RewardsApi", autospec=True), trio.move_on_after(1):
         await ChainRetention(opened, TERMS, chain, Mock(), [ME], Mock(), int, EventLog("error")).run()
     assert [call.args for call in chain.executor.ask.await_args_list] == asked
