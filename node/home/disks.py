@@ -44,6 +44,19 @@ def volume_id(path: Path, system: Path = _ROOT) -> str:
     return ""
 
 
+def fuse_mounted_at(path: Path, system: Path = _ROOT) -> float | None:
+    """Return when a path's disk was mounted through FUSE, or 0 if that is unknown. Return None for any other mount."""
+    try:
+        if _Storage(system).mount_of(path.resolve())[0] != "fuseblk":
+            return None
+        device = path.stat().st_dev
+    except OSError:
+        return None
+    with suppress(OSError):  # the kernel creates this directory with the mount
+        return (system / f"sys/fs/fuse/connections/{os.major(device) << 20 | os.minor(device)}").stat().st_mtime
+    return 0.0
+
+
 def _mounts(system: Path) -> Iterator[tuple[str, str, str, str]]:
     """Yield the source, the mount point, the type and the options of each mount."""
     for line in (system / "proc/self/mounts").read_bytes().splitlines():
@@ -88,7 +101,7 @@ class _Storage:
 
     def _add_mount(self, path: Path) -> None:
         """Follow a file system whose device number is not that of a disk, such as a btrfs subvolume."""
-        kind, source, options = self._mount_of(path)
+        kind, source, options = self.mount_of(path)
         if kind == "zfs":
             self._found.add(f"zfs:{source.partition('/')[0]}")
         elif kind == "overlay":
@@ -110,7 +123,7 @@ class _Storage:
                 return file.parent.parent.name
         return (self._system / source.removeprefix("/")).resolve().name
 
-    def _mount_of(self, path: Path) -> tuple[str, str, str]:
+    def mount_of(self, path: Path) -> tuple[str, str, str]:
         """Return the type, source and options of the mount that contains a path."""
         depth = 0
         mount = "", "", ""

@@ -8,12 +8,16 @@
 
 No chunk on a connected disk stays unread for over 15 days, so the disk can be away for two weeks and is still covered
 in 30.
+
+A FUSE driver, as for NTFS, reads the disk through a cache that only root can empty. So a chunk that it has just written
+counts as read only after the next mount, or after `CACHED_S`.
 """
 
 import json
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -28,6 +32,7 @@ from node.backup.storage.listing import digest_of
 from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.repository import SnapshotSeries
 from node.files.state_file import OnDamage, StateFile
+from node.home.disks import fuse_mounted_at
 from pipeline import durable
 from pipeline.clock import wall_ms
 
@@ -36,6 +41,8 @@ SAMPLE_BYTES: Final = 256_000_000
 WIDENING: Final = 10
 RUN_S: Final = 300.0
 """How long a daily check reads before it saves its progress and lets a backup run."""
+CACHED_S: Final = 2 * 86_400
+_FILE_TIME_SLACK_S: Final = 2
 _MINUTE_MS: Final = 60_000
 _DAY: Final = DAY_MS // _MINUTE_MS
 _EVERYTHING: Final = 1 << 62
@@ -64,14 +71,37 @@ class BackedUpChunk:
     size: int
 
 
+def cache_check(root: Path) -> Callable[[str], bool]:
+    """Return a function that says whether reading an object of a directory may not reach the disk."""
+    mounted_at, now = fuse_mounted_at(root), wall_ms() / 1000
+
+    def is_cached(name: str) -> bool:
+        if mounted_at is not None:
+            with suppress(OSError):  # reading it reports that
+                written = (root / name).stat().st_mtime
+                return written >= mounted_at - _FILE_TIME_SLACK_S and abs(now - written) < CACHED_S
+        return False
+
+    return is_cached
+
+
 class ReadBack:
     """The progress of one check, in a destination's cache directory. `budget` is None for a disk.
 
     Times are minutes since 1970, and 0 means never.
     """
 
-    def __init__(self, folder: Path, scope: CheckScope, budget: int | None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        scope: CheckScope,
+        budget: int | None,
+        is_cached: Callable[[str], bool] = lambda _name: False,
+    ) -> None:
         self._folder = folder
+        self._is_cached = is_cached
+        self.uncounted = set[str]()
+        """The objects that were intact, but may have come from a cache."""
         self._is_daily = scope is CheckScope.DAILY
         self._budget = budget
         self._previous = previous = load_check(folder)
@@ -96,11 +126,15 @@ class ReadBack:
 
     def mark_read(self, name: str) -> None:
         """Record that a chunk's object is intact."""
-        self._times.put(digest_of(name), self._now)
+        if self._is_cached(name):
+            self.uncounted.add(name)
+        else:
+            self._times.put(digest_of(name), self._now)
 
     def mark_damaged(self, name: str) -> None:
         """Take a chunk's object out of the coverage. Its replacement is then among the first to be read."""
         self._times.discard(digest_of(name))
+        self.uncounted.discard(name)
 
     def keep_only(self, chunks: Iterable[BackedUpChunk], missing: int) -> None:
         """Forget the chunks that have gone. The `missing` ones should be there, and count as unread."""
@@ -122,9 +156,15 @@ class ReadBack:
         """Read the chunks that are due. `chunks` omits those known to be damaged, and `spent` is the traffic so far."""
         deadline = time.monotonic() + RUN_S
         done = 0
+
+        def unread() -> Iterator[BackedUpChunk]:
+            # A daily check reads in several runs, each of which would start with the same uncounted chunks.
+            is_left_out = self._is_cached if self._is_daily else self.uncounted.__contains__
+            return (chunk for chunk in chunks() if not is_left_out(chunk.name))
+
         while True:
             was_wide = self._is_wide
-            due = self._select(chunks(), self._plan(chunks(), spent), deadline)
+            due = self._select(unread(), self._plan(unread(), spent), deadline)
             for chunk, passed in as_finished(lambda chunk: (chunk, is_intact(chunk)), due):
                 if passed:
                     self.mark_read(chunk.name)
@@ -177,7 +217,7 @@ class ReadBack:
 
     def count_read(self) -> int:
         """Return the number of chunks that this check has found intact."""
-        return sum(at == self._now for _, at in self._times.entries())
+        return len(self.uncounted) + sum(at == self._now for _, at in self._times.entries())
 
     def abandon(self) -> None:
         """End the day's reading, because the records that name the chunks cannot be read."""

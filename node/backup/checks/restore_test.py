@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final
 
 from consensus.ids import Digest, Millis, SessionId
-from node.backup.checks.read_back import BackedUpChunk, ReadBack
+from node.backup.checks.read_back import BackedUpChunk, ReadBack, cache_check
 from node.backup.checks.results import CheckScope
 from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.options import BackupOptions
@@ -109,6 +109,8 @@ class RestoreTestResult:
     """The number of `sessions` of which only the signed records remain."""
     stored: int = 0
     """The number of chunks that are at the destination."""
+    cached: int = 0
+    """The number of `chunks` that may have come from the cache of a FUSE driver instead of the disk."""
 
 
 def lacks_vault(source: BackupSource, held: Secrets, store: ObjectStore) -> bool:
@@ -137,8 +139,10 @@ class RestoreTest:
         self.key = self._known.key
         self._is_daily = scope is CheckScope.DAILY
         self._locks = DestinationLocks(store, DestinationKey.of(held), None, append_only=options.append_only)
-        budget = None if isinstance(store, DirectoryObjectStore) else options.check_bytes or BackupOptions().check_bytes
-        self._read_back = ReadBack(self._known.folder, scope, budget)
+        if isinstance(store, DirectoryObjectStore):
+            self._read_back = ReadBack(self._known.folder, scope, None, cache_check(store.root))
+        else:
+            self._read_back = ReadBack(self._known.folder, scope, options.check_bytes or BackupOptions().check_bytes)
         self._found_before: set[str] | None = None
         """The damaged and missing objects of this test's earlier runs."""
 
@@ -298,7 +302,8 @@ class RestoreTest:
         since = self._compare_with_local(copied)
         deleted = sessions_in(copied, DELETIONS) & sessions_in(copied, "sessions")
         count, read = copied.count("sessions"), self._read_back.count_read()
-        return RestoreTestResult(records.copy.at, count, since, read, absent, (), len(deleted), stored)
+        cached = len(self._read_back.uncounted)
+        return RestoreTestResult(records.copy.at, count, since, read, absent, (), len(deleted), stored, cached)
 
     def _check_noted_chunks(self, copied: Reader) -> None:
         """Report the chunks that are known to be damaged. A daily check leaves reading them to its repair."""

@@ -120,6 +120,11 @@ def check_backup(
         )
         if drill.chunks < drill.stored:
             console.say("That is a sample of those unchecked longest: --all reads every chunk.")
+        if drill.cached:
+            console.warn(
+                f"{format_count(drill.cached, 'new chunk')} may have come from the cache of this disk's driver: "
+                "unplug the disk, connect it again and repeat the check"
+            )
         if drill.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
     check = check_summary(home.backups, trial.key, wall_ms())

@@ -227,3 +227,19 @@ def test_bucket_waits_until_its_budget_has_paid_for_the_records_too(cloud):
     cloud.backup()
     assert daily(cloud, check_bytes=2000).faults == ()
     assert (is_due(cloud, days=11), is_due(cloud, days=100)) == (False, True)
+
+
+def test_new_chunks_behind_fuse_count_after_the_next_mount_or_two_days(machine, disk, sessions, monkeypatch):
+    monkeypatch.setattr(read_back, "fuse_mounted_at", lambda _root: 0.0)
+    assert daily(machine).faults == ()
+    assert summary(machine).items() >= {"percent": 0, "is_unfinished": False}.items()
+    source, store = BackupSource.of(machine.home), DirectoryObjectStore(disk)
+    full = check_and_repair(source, machine.secrets, store, BackupOptions(), CheckScope.FULL, lambda *_: None)
+    assert (full.cached, full.chunks, summary(machine)["percent"]) == (full.stored, full.stored, 0)
+
+    old = chunks_at(disk)[0]
+    os.utime(old, (old.stat().st_mtime - read_back.CACHED_S - 1,) * 2)
+    daily(machine)
+    assert summary(machine)["chunks_read"] == 1
+    monkeypatch.setattr(read_back, "fuse_mounted_at", lambda _root: wall_ms() / 1000 + 10)
+    assert (daily(machine).cached, summary(machine)["percent"]) == (0, 100)
