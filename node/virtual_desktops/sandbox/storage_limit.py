@@ -23,7 +23,9 @@ from node.virtual_desktops.sandbox.bubblewrap import GUEST_HOME
 DEFAULT_LIMIT_BYTES: Final = 10 * 10**9
 SPARED_BYTES: Final = 10**9
 """The free space that sandboxes leave for recordings, or half of a smaller disk."""
-SMALL_FILE_BYTES: Final = 10**6
+SMALL_FILE_BYTES: Final = 80 * 10**6
+"""The lowest limit of a file's size. The kernel applies it to shared memory too, and ends a program that exceeds it: a
+browser needs 59 MB for a picture in 5K, and a PulseAudio client 67 MB."""
 GRACE_BYTES: Final = 100 * 10**6
 POLL_S: Final = 1.0
 MEASURE_S: Final = 120.0

@@ -13,6 +13,8 @@ from node.sharing.guest.link_guest import LinkConnector
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.virtual_desktops.sandbox import storage_limit as storage
 from node.virtual_desktops.sandbox.storage_limit import GRACE_BYTES, SandboxStorage
+from pipeline.child import child
+from tests.browser import CHROMIUM_OFFLINE
 from tests.node.access.application_guest import RESTART, ApplicationGuest, visiting
 from tests.node.access.machine import GUEST, add, alerts, new_home, running
 from tests.node.virtual_desktops.walls import walls
@@ -89,3 +91,23 @@ async def test_application_is_stopped_with_the_reason(tmp_path, walls):
         await overfill(home, files)
         await screen.sees(RESTART)
         await alerted(home, "ApplicationFailed", "exceeded the storage limit")
+
+
+PAINTING = """<canvas id=c width=2560 height=1440></canvas><script>
+let frames = 0;
+(function paint() {
+    c.width += 1;  // each size needs new shared memory
+    c.getContext("2d").fillRect(0, 0, 2000, 1000);
+    if (++frames < 10) requestAnimationFrame(paint); else console.log("still painting");
+})();
+</script>"""
+
+
+async def test_chromium_keeps_painting_in_a_full_sandbox(tmp_path):
+    (page := tmp_path / "page.html").write_text(PAINTING)
+    options = "--headless", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr", "--window-size=1920,1080"
+    offline = *CHROMIUM_OFFLINE, f"--user-data-dir={tmp_path}/profile"
+    command = [*SandboxStorage(tmp_path, 0).command(), "chromium", *options, *offline, page.as_uri()]
+    with (log := tmp_path / "log").open("wb") as output:
+        async with child([*command, "--remote-debugging-port=0"], stderr=output.fileno()):
+            await awaited("tenth frame", lambda: b"still painting" in log.read_bytes())
