@@ -8,7 +8,6 @@ Each connection to a socket starts a new unit, which a restart of the listener d
 account can connect, so no sudo rule is needed.
 """
 
-import json
 import pwd
 import re
 import shlex
@@ -31,20 +30,16 @@ SEALED: Final = service.SEALED.with_name("lucid-access.passphrase")
 SOCKETS: Final = Path("/run/lucid-desktops")
 DISPLAY_SOCKET: Final = SOCKETS / ".display"
 """Starts a desktop's process. No account has this name."""
+AWAKE_SOCKET: Final = SOCKETS / ".awake"
+"""Keeps the machine awake while it is connected."""
+INHIBITOR: Final = ("systemd-inhibit", "--what=sleep", "--who=Lucid", "--why=A device is visiting this machine")
 DESKTOP_PROCESS: Final = "node.access.desktop_process"
 """The module's released name, with which an installed unit also works after a rollback."""
 _TRANSFERS: Final = Path("/var/lib/lucid-transfers")
 NEEDRESTART: Final = Path("/etc/needrestart/conf.d/lucid-desktops.conf")
 _NO_RESTART: Final = "$nrconf{override_rc}{qr(^lucid-(display|desktop-.+)\\@)} = 0;\n"
 POLKIT_RULE: Final = Path("/etc/polkit-1/rules.d/50-lucid-access.rules")
-_MAY_INHIBIT: Final = """\
-// Lets Lucid keep the machine awake during a visit. By default, only a user who is logged in may do that.
-polkit.addRule(function (action, subject) {
-    if (action.id == "org.freedesktop.login1.inhibit-block-sleep" && subject.user == %s) {
-        return polkit.Result.YES;
-    }
-});
-"""
+"""Written by earlier releases, which kept the machine awake as the owner."""
 _HEADER: Final = "# Generated and overwritten by `lucid-node access on`. Put local changes into a drop-in.\n"
 _ACCOUNT: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
 
@@ -189,6 +184,25 @@ def display_units(python: Path, home: Path, recorder: str) -> dict[str, str]:
     }
 
 
+def awake_units(recorder: str) -> dict[str, str]:
+    """Return the texts of the units that keep the machine awake during a visit, by file name.
+
+    Root holds the lock, because logind before 257 ignores a lock of the user who asks to suspend, as GNOME does.
+    """
+    settings = [
+        f"ExecStart=-:{' '.join(map(quote_value, INHIBITOR))} cat",
+        "StandardOutput=null",
+        "StandardError=journal",
+        "CapabilityBoundingSet=",
+        "NoNewPrivileges=yes",
+    ]
+    description = "Sleep inhibitor of Lucid"
+    return {
+        "lucid-awake.socket": _socket_unit(description, AWAKE_SOCKET, recorder),
+        "lucid-awake@.service": _desktop_unit(description, settings),
+    }
+
+
 def account_units(account: str, recorder: str) -> dict[str, str]:
     """Return the texts of an account's units, by file name."""
     settings = [
@@ -239,7 +253,7 @@ def refresh_desktop_units() -> None:
     first = next(word for word in shlex.split(listener[1]) if word != service.LAUNCHER)
     program, recorder = Path(first.replace("%%", "%")), listener[2]
     python = program.with_name("python") if program.name == "lucid-node" else program
-    units = display_units(python, home, recorder)
+    units = display_units(python, home, recorder) | awake_units(recorder)
     sockets = ACCESS_UNIT.parent.glob("lucid-desktop-*.socket")
     for account in {path.stem.removeprefix("lucid-desktop-") for path in sockets} - {recorder}:
         units |= account_units(account, recorder)
@@ -248,9 +262,6 @@ def refresh_desktop_units() -> None:
     if _ACCOUNT.fullmatch(recorder):
         units |= account_units(recorder, recorder)
     _install_units(units)
-    if POLKIT_RULE.parent.is_dir():
-        with explain_os_errors(f"cannot write {POLKIT_RULE}"):
-            durable.replace(POLKIT_RULE, (_MAY_INHIBIT % json.dumps(recorder)).encode(), 0o644)
 
 
 def has_outdated_units(home: Home) -> bool:
@@ -295,7 +306,7 @@ def restart_listener() -> None:
 
 def uninstall() -> bool:
     """Stop and remove all of these units, and return whether there were any. Raises UnavailableError."""
-    patterns = (ACCESS, "lucid-display*.s*", "lucid-desktop-*.s*")
+    patterns = (ACCESS, "lucid-awake*.s*", "lucid-display*.s*", "lucid-desktop-*.s*")
     units = [path for pattern in patterns for path in ACCESS_UNIT.parent.glob(pattern)]
     for path in units:
         if "@" in path.name:

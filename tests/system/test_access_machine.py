@@ -1,6 +1,7 @@
-"""The trial desktop, the check for automatic suspend and the inhibitor under real systemd, logind and polkit."""
+"""The trial desktop, the check for automatic suspend and the inhibitor under real systemd and logind."""
 
 import json
+import re
 import sys
 
 import pytest
@@ -26,14 +27,19 @@ async def test_obstacles_of_the_service_are_noticed_and_sleep_is_inhibited(offli
     server = offline_server
     await server.follow_recipe(OWN_MACHINE)
 
-    polkit = "--property=BusName=org.freedesktop.PolicyKit1", "--service-type=dbus", "/usr/lib/polkit-1/polkitd"
-    await server.run("systemd-run", *polkit)
     await server.run("systemd-run", "--unit=visit", f"--uid={USER}", sys.executable, "-P", "-c", INHIBIT)
 
     async def is_inhibited():
         return "A device is visiting" in await server.run("systemd-inhibit", "--list")
 
+    async def is_released():
+        return not await is_inhibited()
+
     await awaited("inhibitor", is_inhibited)
+    # logind before 257 would ignore the owner's own lock when the owner's desktop asks to suspend.
+    assert re.search(r"(?m)^Lucid +0 +root .* sleep .* block", await server.run("systemd-inhibit", "--list"))
+    await server.run("systemctl", "kill", "--signal=KILL", "visit")
+    await awaited("released inhibitor", is_released)
 
     await server.run("sh", "-euc", OBSTACLES)
     words = "access", "on", "contractor", "--account", "bob", "--home", HOME, "--passphrase-file", PHRASE, "--json"

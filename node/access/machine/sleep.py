@@ -3,10 +3,14 @@
 import re
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import trio
+
 from node.appliance import service
+from node.appliance.access_units import AWAKE_SOCKET, INHIBITOR
 from pipeline.child import child
 
 POWERDEVIL: Final = Path("/etc/xdg/autostart/powerdevil.desktop")
@@ -18,10 +22,13 @@ async def inhibit_sleep(warn: Callable[[str], None]) -> None:
     """Keep the machine awake until cancelled, or warn that logind refuses."""
     if not service.BOOTED.exists():
         return
-    reason = "--who=Lucid", "--why=A device is visiting this machine"
-    async with child(["systemd-inhibit", "--what=sleep", "--mode=block", *reason, "sleep", "infinity"]) as inhibitor:
+    with suppress(OSError, trio.BrokenResourceError):
+        async with await trio.open_unix_socket(AWAKE_SOCKET) as lock:
+            await lock.receive_some()
+    # Without the service, as under `access serve`, the owner's own lock has to do.
+    async with child([*INHIBITOR, "sleep", "infinity"]) as inhibitor:
         await inhibitor.wait()
-    warn("the machine cannot be kept awake during this visit: install polkit, and run `sudo lucid-node access on`")
+    warn("the machine cannot be kept awake during this visit: run `sudo lucid-node access on`")
 
 
 def suspend_warning() -> str:

@@ -203,7 +203,7 @@ def test_listener_of_this_data_directory_follows_the_installed_versions(home, tm
         access_units.follow_versions(home, versions)
     assert f'ExecStart=:"{versions.current}/bin/lucid-node" "access" "serve"' in unit.read_text()
     assert f'"{versions.current}/bin/python" "-P" "-m"' in (tmp_path / "lucid-display@.service").read_text()
-    assert "inhibit-block-sleep" in access_units.POLKIT_RULE.read_text()
+    assert "User=" not in (tmp_path / "lucid-awake@.service").read_text()
     assert "override_rc" in access_units.NEEDRESTART.read_text()
     assert [call for call in calls if "start" in call] == ["restart", "start"]
 
