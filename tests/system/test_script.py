@@ -312,6 +312,19 @@ def test_unusable_python_is_named_in_error(machine: Machine) -> None:
     assert "LUCID_PYTHON=/bin/false is not a Python 3.11" in refused.stderr
 
 
+@pytest.mark.parametrize("folder", ["usr-bin", "programs"])
+def test_python_is_found_and_used_by_its_versioned_name(machine: Machine, tmp_path: Path, folder: str) -> None:
+    script = machine.project / "lucid"
+    script.write_text(script.read_text().replace("/usr/bin/python", f"{tmp_path}/usr-bin/python"))
+    (tmp_path / folder).mkdir(exist_ok=True)
+    for name in ("python3.11", "python3.12", "python3.13"):  # hide those of this machine
+        (machine.programs / name).symlink_to("/bin/false")
+    for name in ("python3", "python3.14"):
+        shutil.copy(machine.programs / "python", tmp_path / folder / name)
+    assert machine.lucid("setup", LUCID_PYTHON="").returncode == 0
+    assert (machine.project / ".venv/bin/python").readlink() == tmp_path / folder / "python3.14"
+
+
 def test_too_new_python_is_rejected_before_installing(machine: Machine) -> None:
     newer = machine.programs / "python3.15"
     newer.write_text(f"""#!/bin/sh
