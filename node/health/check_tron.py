@@ -12,6 +12,7 @@ from node.alerts.findings import Finding
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.net.endpoints import Endpoint
 from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.calls import TRON_CHECK
 from node.runtime.nursery import bare_nursery
@@ -72,7 +73,7 @@ def _ask_nodes(home: Home, entries: Sequence[str], nodes: Sequence[TronNodeSetti
             raise UnavailableError(
                 "only the daemon reaches them through Tor, so start it with `lucid-node run` and try again"
             ) from error
-        return trio.run(_ask_directly, home, entries)
+        return trio.run(check_nodes, home, entries, None)
     if not result["nodes"]:
         raise UnavailableError("the daemon uses none, so restart it, and check that its network has a chain")
     if result["nodes"] != [node.name for node in nodes]:
@@ -80,8 +81,9 @@ def _ask_nodes(home: Home, entries: Sequence[str], nodes: Sequence[TronNodeSetti
     return [TronProblem(**problem) for problem in result["problems"]]
 
 
-async def _ask_directly(home: Home, entries: Sequence[str]) -> list[TronProblem]:
-    client = create_client(entries, None, may_be_plain=True, directory=home.path)
+async def check_nodes(home: Home, entries: Sequence[str], socks: Endpoint | None) -> list[TronProblem]:
+    """Check nodes without the daemon. Those on other machines need `socks`. Raises CommandError."""
+    client = create_client(entries, socks, may_be_plain=True, directory=home.path)
     payouts = current_payouts(joined_network(home))
     async with bare_nursery() as nursery:
         await nursery.start(client.run)

@@ -296,7 +296,13 @@ class Bucket:
 
 
 def open_bucket(
-    url: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
+    url: str,
+    keys_file: str,
+    socks: Callable[[], Endpoint],
+    *,
+    region: str = "",
+    addressing: str = "auto",
+    pauses_s: tuple[float, ...] = PAUSES_S,
 ) -> Bucket:
     """Open the bucket at a URL; raises UsageError, UnavailableError."""
     address, _ = parse_bucket_url(url, region, addressing)
@@ -311,4 +317,5 @@ def open_bucket(
             f"{url} is not encrypted: use https:// unless the bucket is an onion service or on this machine"
         )
     load = partial(read_keys, keys_file)
-    return Bucket(url, load(), None if is_here else socks(), region=region, addressing=addressing, reload_keys=load)
+    keys, port = load(), None if is_here else socks()
+    return Bucket(url, keys, port, pauses_s, region=region, addressing=addressing, reload_keys=load)

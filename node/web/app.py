@@ -78,7 +78,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
     app.state.previewing = trio.Lock()
     app.state.descriptions, app.state.thumbnails = Descriptions(home), Thumbnails(home, app.state.recordings)
-    app.state.addition = None
+    app.state.addition = app.state.online_check = None
     app.state.has_onion = has_onion
     app.state.diagnoses = Diagnoses(home)
     app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder

@@ -13,7 +13,8 @@ WARN: Final = "warn"
 INTRODUCTION: Final = """
 `lucid-node doctor` checks the machine and the data directory, and prints a fix for each problem. It queries the daemon,
 tor's control port and the kernel. Two checks go through Tor, unless you pass `--offline`: that of your
-[TRON nodes](tron-nodes.md#check-your-nodes), and that of the address for [unattended access](access.md).
+[TRON nodes](tron-nodes.md#check-your-nodes), and that of the address for [unattended access](access.md). It does
+not show that the Tor network can be reached: [the online check](#the-online-check) does.
 
 A finding marked FAIL stops the node or one of its features, and the command exits with 1. With only warnings it exits
 with 0.
@@ -21,6 +22,46 @@ with 0.
 With `--json`, each entry of `findings` has a `code` that stays the same in later releases, `stops` (true for FAIL), and
 the message in `mend`.
 """
+ONLINE: Final = """
+`lucid-node doctor --online`, or **Settings > Connection test** in the web UI, lists whom it will contact and asks
+first. In a script, agree with `--yes`. It works before `init`, and with or without a running node. It starts a tor of
+its own, with your bridges and proxy, or uses the system's. With `tor.mode = "external"` it cannot publish an address,
+so only the recording and the outside services can pass.
+
+| Step | What it does | Timeout |
+| --- | --- | --- |
+| `recording` | Records a second of a test picture on a virtual display, with temporary keys, and verifies it. | 60 s |
+| `tor` | Connects to the Tor network. | 120 s; 300 s with bridges |
+| `publish` | Publishes a temporary onion address. | 120 s |
+| `dial` | Connects to it on three circuits. | 120 s |
+| `round_trip` | Takes the median of five echoes on the fastest circuit. | 60 s |
+| `throughput` | Downloads 2 MB on that circuit, for at most 15 s. | 60 s |
+| `timestamps` | Has each authority stamp random bytes, if `record.timestamps` is `"on"`. | 60 s |
+| `bucket` | Lists each bucket for backups or chunks. It does not show that writing is allowed. | 60 s |
+| `webhook` | Sends `HEAD /` to the server. The webhook's own path is not requested. | 60 s |
+| `updates` | Downloads and verifies the list of releases. | 60 s |
+| `tron` | Checks each node against [the requirements](tron-nodes.md#check-your-nodes). | 100 s |
+
+The outside services are tried together. Sharing counts as good up to a round trip of 816 ms and from 1 Mbit/s, because
+a key took about half a second under [those conditions](../performance.md#several-circuits). Your own line carries both
+ends of the test, and a guest's line is not measured.
+
+The command writes the report to `lucid-check-DATE-TIME.json`, or to the file in `--out`. With `--json` it prints `ok`,
+`findings`, `report` and `report_file`. Send only the report, because the findings name servers and paths. It has these
+fields and no others:
+"""
+REPORT_FIELDS: Final = (
+    ("`format`", "1"),
+    ("`lucid_version`, `python_version`, `tor_version`", "version numbers, without any suffix"),
+    ("`machine`", "`x86_64`, `aarch64`, `armv7l` or null"),
+    ("`managed_tor`, `bridges`, `proxy`, `private_network`", "whether each is used"),
+    ("`tor_progress`", "how far tor got in connecting, in percent"),
+    ("`round_trip_ms`, `kbit_per_s`", "the measurements, or null"),
+    ("`sharing`", "`good`, `slow` or `fails`"),
+    ("`steps.step`, `steps.ms`", "each step and its duration, which is null if it was not tried"),
+    ("`steps.codes`", "the codes of its findings"),
+    ("`steps.timed_out`, `steps.socks_reply`", "whether it timed out, and tor's number for a connection that failed"),
+)
 CODES: Final = {
     # By subject: the code, its severity, its meaning and the fix.
     "Software and display": (
@@ -147,9 +188,15 @@ CODES: Final = {
         ("file.lost", WARN, "Other files show that a file was removed or replaced.", "Follow the message."),
         ("file.rebuildable", WARN, "A file that Lucid rebuilds is damaged or unreadable.", "Wait, or remove the file."),
         (
+            "part.failed",
+            WARN,
+            "A task of the daemon or the access service has been failing and restarting for five minutes or more.",
+            "Remove the cause that the message names. The finding ends when the task keeps running.",
+        ),
+        (
             "work.failed",
             WARN,
-            "A write, a removal or a delivery failed in the background.",
+            "A write, a removal, a delivery or a repeated job failed in the background.",
             "Remove the cause. The finding ends when the work next succeeds.",
         ),
         (
@@ -355,6 +402,12 @@ CODES: Final = {
         ),
         ("tor.old", FAIL, "The installed tor is too old, as in Ubuntu 24.04.", "Run `lucid-node install-tor`."),
         (
+            "tor.unrecommended",
+            WARN,
+            "The Tor network no longer recommends the running tor's version, usually because of a security fault.",
+            "Install your system's updates or run `lucid-node install-tor`, then restart Lucid.",
+        ),
+        (
             "tor.frozen",
             FAIL,
             "tor does not respond.",
@@ -515,6 +568,18 @@ CODES: Final = {
             "Find the cause with `journalctl -u lucid-node -e`, then run `systemctl restart lucid-node`.",
         ),
         (
+            "service.outdated",
+            WARN,
+            "An installed unit is from another release, or does not allow a path, server or bridge that was added.",
+            "Run the `service install` or `access on` command that the message gives.",
+        ),
+        (
+            "service.disk_pinned",
+            WARN,
+            "Backup disks take turns at a mount point in a home directory, where the service cannot follow them.",
+            "Mount them below `/mnt` or `/media`, and add them there.",
+        ),
+        (
             "service.unknown",
             WARN,
             "The state of the service could not be queried.",
@@ -638,6 +703,22 @@ CODES: Final = {
             "See the error in `lucid-node update status`.",
         ),
     ),
+    "Findings of `--online`": (
+        ("online.recording", FAIL, "The test recording failed.", "Run `lucid-node doctor`; check `record.encoder`."),
+        ("online.no_video", WARN, "No virtual display starts, so a file was recorded.", "Install the package `xvfb`."),
+        ("online.tor", FAIL, "tor did not connect.", "Check the connection and the clock, or set `tor.bridges`."),
+        ("online.publish", FAIL, "The temporary address was not published.", "Check the clock, and try again."),
+        ("online.dial", FAIL, "The temporary address was not reached.", "Check the clock, and try again."),
+        ("online.interrupted", FAIL, "The circuits closed or stalled.", "Try again, on a wired connection."),
+        ("online.latency", WARN, "Typing will lag.", "Pause other transfers, or try other bridges or none."),
+        ("online.throughput", WARN, "Scrolling will stutter.", "Pause other transfers, or share a smaller screen."),
+        ("online.timestamps", FAIL, "An authority sent no valid timestamp.", "Try again, then choose another."),
+        ("online.bucket", FAIL, "A bucket cannot be listed.", "Check its URL and keys, and that it accepts Tor."),
+        ("online.webhook", FAIL, "The webhook's server does not respond.", "Check `alerts.webhook`."),
+        ("online.webhook_refused", WARN, "The webhook's server may block Tor.", "Run `lucid-node alerts test`."),
+        ("online.updates", FAIL, "The releases cannot be listed.", "Try again later, then tell the publishers."),
+        ("online.tron", FAIL, "A TRON node cannot be queried.", "Check its entry in `tron.nodes`."),
+    ),
     "Disk and clock": (
         ("disk.full", FAIL, "The disk is almost full.", "Free at least 1 GB."),
         ("disk.low", WARN, "The disk is running out of space.", "Free at least 1 GB."),
@@ -686,4 +767,5 @@ def pages() -> dict[str, str]:
     for subject, rows in CODES.items():
         cells = [(f"`{code}`", *rest) for code, *rest in rows]
         blocks += [f"## {subject}", table(("code", "severity", "meaning", "fix"), cells)]
+    blocks += ["## The online check", ONLINE, table(("field", "content"), REPORT_FIELDS)]
     return {"docs/reference/doctor.md": page("Findings of `doctor`", "tools/reference/doctor.py", blocks)}

@@ -1,4 +1,4 @@
-"""The `doctor` command: diagnose this machine and the data directory. It contacts nothing outside this machine."""
+"""The `doctor` command: diagnose this machine and the data directory or, with --online, the way through Tor."""
 
 import argparse
 import os
@@ -8,8 +8,9 @@ from functools import partial
 from typing import Final
 
 from node.alerts.findings import Check
-from node.commands.options import CommandParser, not_logged
-from node.exits import DONE, NO, CommandError
+from node.commands.confirming import add_yes
+from node.commands.options import CommandParser, logged
+from node.exits import DONE, NO, CommandError, UsageError
 from node.health import check_system
 from node.health.check_home import all_records
 from node.health.doctor import machine_checks, run_checks
@@ -22,6 +23,7 @@ from node.sessions.protection import describe_totals
 from node.text.console import Console, format_time
 
 _LIMITS: Final = {
+    "tor": ": no fault on this machine; `lucid-node doctor --online` tests whether the Tor network can be reached",
     "home and settings": ": the settings in config.toml are valid, and all others have their defaults",
     "records": ": readable; `lucid-node scrub` verifies their content and the recordings",
 }
@@ -30,6 +32,14 @@ _LIMITS: Final = {
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
+    if args.online:
+        from node.commands.getting_started.doctor_online import doctor_online
+
+        if args.offline or args.display:
+            raise UsageError("--online tests Tor with a display of its own: remove --offline and --display")
+        return doctor_online(home, console, args.out, yes=args.yes)
+    if args.out or args.yes:
+        raise UsageError("--out and --yes belong to the online check: add --online, or remove them")
     from node.health.check_portal import command_without_consent
 
     optional = _access_check(home, is_offline=args.offline) | _tron_check(home, is_offline=args.offline)
@@ -119,12 +129,15 @@ def _tron_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
 def define_doctor(parser: CommandParser) -> None:
     """Define `lucid-node doctor`."""
     parser.describe(
-        not_logged(doctor),
+        logged(doctor, action=lambda args: "check online" if args.online else None),
         "Checks this machine and the data directory, and contacts nothing outside this machine. If TRON nodes are "
         "configured, it asks the running daemon to check them. "
         "If unattended access is on, its address is tried through Tor. "
         "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
-        examples=["lucid-node doctor"],
+        "With --online, it tests the Tor network instead, which takes about two minutes. It lists whom it will contact "
+        "and asks first. It records a test picture, measures a connection to a temporary onion address, tries your "
+        "outside services without changing anything there, and writes a report that is safe to send.",
+        examples=["lucid-node doctor", "lucid-node doctor --online"],
     )
     parser.add_argument(
         "--display", metavar=":N", help="the display to check (default: $DISPLAY, else $WAYLAND_DISPLAY)"
@@ -132,3 +145,8 @@ def define_doctor(parser: CommandParser) -> None:
     parser.add_argument(
         "--offline", action="store_true", help="contact neither the TRON nodes nor the address for unattended access"
     )
+    parser.add_argument("--online", action="store_true", help="test Tor, sharing and the configured outside services")
+    parser.add_argument(
+        "--out", metavar="FILE", help="the file for the report of --online (default: lucid-check-DATE-TIME.json)"
+    )
+    add_yes(parser)

@@ -66,6 +66,7 @@ _SENTENCES: Final = {
     "change search index on": (_("{who} turned the search index on"), _("turn the search index on")),
     "change search index off": (_("{who} turned the search index off"), _("turn the search index off")),
     "test alert channels": (_("{who} sent a test alert"), _("send a test alert")),
+    "check online": (_("{who} started a connection test"), _("start a connection test")),
     "set up backups, backup add": (_("{who} set up backups"), _("set up backups")),
     "backup rename": (_("{who} renamed a backup destination"), _("rename a backup destination")),
     "backup retire": (_("{who} retired a backup destination"), _("retire a backup destination")),

@@ -8,6 +8,7 @@ from node.web.settings import (
     accounts,
     alerts,
     backups,
+    connection,
     network,
     own_account,
     owners,
@@ -18,5 +19,5 @@ from node.web.settings import (
 )
 
 router: Final = APIRouter()
-for _part in (sections, restart, backups, restore, alerts, accounts, own_account, tokens, network, owners):
+for _part in (sections, restart, backups, restore, alerts, connection, accounts, own_account, tokens, network, owners):
     router.include_router(_part.router)
