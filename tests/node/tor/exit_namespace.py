@@ -35,6 +35,8 @@ ServerDNSTestAddresses exits.test
 """,
 )
 """Five exits to ports 80 and 443, so that the network survives the loss of one."""
+LEAD_S: Final = 17.0
+"""On a busy machine, these relays miss a vote after the usual 7 s, and the network starts again."""
 
 
 async def _serve(requests: socket.socket, net: TorNetwork) -> None:
@@ -56,7 +58,7 @@ async def _serve(requests: socket.socket, net: TorNetwork) -> None:
 
 async def _run(requests: socket.socket, folder: Path) -> None:
     (folder / "resolv.conf").write_text(f"nameserver {NAME_SERVER}\n")
-    async with tor_network(folder, profile=EXITS) as net:
+    async with tor_network(folder, profile=EXITS, lead_s=LEAD_S) as net:
         mode = ManagedTor(folder / "product", net.torrc)
         async with open_tor(mode) as tor:
             await wait_bootstrapped(tor, lambda _line: None, lambda: "")

@@ -150,7 +150,7 @@ class ExitNetwork:
 
 @contextmanager
 def exit_network() -> Iterator[ExitNetwork]:
-    """Run the network during the block. It takes about 15 s to start."""
+    """Run the network during the block. It takes about 25 s to start."""
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with tempfile.TemporaryDirectory(prefix="tx") as folder, ours:
         inside = [sys.executable, "-m", "tests.node.tor.exit_namespace", str(theirs.fileno()), folder]
