@@ -39,7 +39,9 @@ node -> node.home: config=data_directory layout mounts peer_names settings setti
 node -> node.net: presence
 node -> node.network_spec: constitution=consensus_rules membership network=network_file
 node -> node.runtime: entrypoint log owner=ownership ownership portability program=entrypoint questions=worker_rpc
-    shutdown startup supervision=supervisor supervisor worker_rpc
+    shutdown startup worker_rpc
+node -> node.upkeep: supervision=supervisor supervisor
+node.runtime -> node.upkeep: supervisor
 node -> node.sessions: naming=id_prefix
 node -> node.sessions.recording: portal_access
 node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner

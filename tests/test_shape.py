@@ -173,7 +173,7 @@ SUPERVISING: Final = (
     "node/control/server.py",
     "pipeline/sources/activity/audit.py",
     "node/runtime/serving.py",
-    "node/runtime/supervisor.py",
+    "node/upkeep/supervisor.py",
     "node/sessions/recording/record.py",  # no failure of a shared desktop's host may prevent the sealing
     "node/sessions/timestamps/stamper.py",  # no failure of a timestamp may end a recording
     "netsim/engine/world.py",

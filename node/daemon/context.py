@@ -37,7 +37,6 @@ from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
 from node.overlay.feeds.reconcile import ReconcileLimits
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.runtime.log import EventLog
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.keys.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.open_home import OpenHome
@@ -47,6 +46,7 @@ from node.sessions.storage.disk_budget import budgeted_replicas
 from node.store import Key
 from node.tor.interface import Tor
 from node.transport.setup import tron_of
+from node.upkeep.supervisor import TaskSupervisor
 from node.wallet.eras import EraKeyFiles
 from pipeline.clock import wall_ms
 

@@ -12,10 +12,10 @@ from node.exits import ErrorId, UsageError
 from node.health import check_exposure
 from node.health.calls import LeakList, ServiceAddresses, TorSummary
 from node.runtime.serving import ConnectionServer
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.calls import SessionRows, SessionsArguments
 from node.sessions.replicas.progress import SessionProgress
 from node.tor.interface import Tor
+from node.upkeep.supervisor import TaskSupervisor
 
 RELEASE: Final = version("lucid-node")
 """Read at start-up, because an upgrade replaces the files under a running node."""

@@ -49,7 +49,6 @@ from node.network_spec.network_file import NetworkTerms, newer, period_start, st
 from node.overlay.machine import Received
 from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
-from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.search.upkeep import INDEX
 from node.sessions.deletions.deletion import wait_for_deletion
 from node.sessions.deletions.queries import needs_cleanup
@@ -65,6 +64,7 @@ from node.transport.setup import OpenTransport, exit_socks_endpoint, open_standa
 from node.upkeep.declaration import SessionCounts, UpkeepJob
 from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import OwnStore, UpkeepScheduler
+from node.upkeep.supervisor import SupervisedTasks, TaskSupervisor
 from node.wallet.vault import Secrets
 
 if TYPE_CHECKING:

@@ -23,7 +23,6 @@ from node.files.failures import clear_failure, load_failures, report_failure, re
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.runtime.log import EventLog, error_location
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import redofile
 from node.store.compaction import has_space
@@ -35,6 +34,7 @@ from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_rep
 from node.store.rows import encode
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files, release_chain_files, replace_database
 from node.text.console import format_count, format_time
+from node.upkeep.supervisor import TaskSupervisor
 from pipeline.child_channel import connected_child
 from pipeline.clock import wall_ms
 from pipeline.programs import python_command

@@ -24,7 +24,6 @@ from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
 from node.network_spec.membership import no_network_error
 from node.runtime.log import EventLog
-from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions import summaries
 from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.deletions.api import DeletionApi
@@ -40,6 +39,7 @@ from node.sessions.storage.disk_budget import budgeted_replicas
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.managing.desktop_api import DesktopApi
 from node.tor.interface import Tor
+from node.upkeep.supervisor import SupervisedTasks, TaskSupervisor
 from node.web.call_catalog import CALLS
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms

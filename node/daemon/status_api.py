@@ -31,7 +31,6 @@ from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.feeds.entries import LogName
 from node.overlay.peer import Peer
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.calls import (
     ANCHORS,
     CHAIN_SESSIONS,
@@ -48,6 +47,7 @@ from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
+from node.upkeep.supervisor import TaskSupervisor
 from node.volunteering.api import handover_status, refusal_status
 
 if TYPE_CHECKING:

@@ -39,10 +39,10 @@ from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.payouts.stages.stage_change import apply_stages
 from node.runtime.log import EventLog
-from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.sessions.open_home import OpenHome
 from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion
+from node.upkeep.supervisor import SupervisedTasks, TaskSupervisor
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms
 

@@ -29,7 +29,6 @@ from node.health.status import count_overdue, describe_overdue, failed_work, new
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.trial_restore import is_restored
-from node.payouts.batches.send_problems import read_problems
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
@@ -113,8 +112,6 @@ def check_failures(home: Home) -> Iterator[Finding]:
             yield Finding("part.failed", message)
         else:
             yield Finding("work.failed", message)
-    for period, problem in read_problems(home.payrolls).items():
-        yield Finding("work.failed", f"the payouts of period {period} are held up: {problem}")
 
 
 def vault_file(home: Home) -> Generator[Finding, None, bool | None]:

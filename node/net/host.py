@@ -10,7 +10,7 @@ steps accumulate for the next (group commit). A step without writes is released 
 crash therefore always falls before or after a step, never within one.
 
 A state machine that raises may be in any state, so the exception stops the host and the surrounding components restart
-from the journal (node/runtime/supervisor). A failed disk write has the same effect.
+from the journal (node/upkeep/supervisor). A failed disk write has the same effect.
 
 Source: docs/internals/architecture.md.
 """

@@ -1,1 +1,1 @@
-"""The life of a process: start-up as the owner, its log, supervision of its tasks and workers, and shutdown."""
+"""The life of a process: start-up as the owner, its log, its workers, and shutdown."""

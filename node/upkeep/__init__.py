@@ -5,5 +5,5 @@
     clock ─────────────────────────────────────┘
 
 The daemon, the access service and the recorder of a login each have a scheduler, and `hosting` lets one of them run.
-They give it the jobs that node/health/upkeep_catalog lists.
+They give it the jobs that node/health/upkeep_catalog lists. `supervisor` restarts their other background tasks.
 """

@@ -22,7 +22,6 @@ from node.net.endpoints import Endpoint
 from node.runtime.entrypoint import explain
 from node.runtime.log import EventLog
 from node.runtime.nursery import bare_nursery
-from node.runtime.supervisor import SupervisedTasks, TaskSupervisor
 from node.text.console import span
 from node.transport.setup import open_exit_socks
 from node.upkeep.declaration import (
@@ -38,6 +37,7 @@ from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
 from node.upkeep.schedule import UpkeepHost, due_jobs, read_triggers
 from node.upkeep.state import forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
+from node.upkeep.supervisor import SupervisedTasks, TaskSupervisor
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms

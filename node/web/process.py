@@ -22,10 +22,10 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.net.endpoints import Endpoint, format_endpoint, parse_endpoint, plain_path
 from node.runtime.log import EventLog
-from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import SUFFIX, onion_of
 from node.transport.setup import ONION_SEED, onion_seed
+from node.upkeep.supervisor import TaskSupervisor
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.programs import python_command

@@ -3,6 +3,7 @@
 import ast
 import io
 import re
+from collections import Counter
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
@@ -21,28 +22,28 @@ from node.health.check_home import check_failures
 from node.home.data_directory import Home
 from node.joining.sync.protocol import CheckpointOffer
 from node.joining.sync.server import SyncServer
-from node.payouts.batches.send_problems import note_problem
+from node.payouts.batches.disburse import PayoutSender
 from node.payouts.payrolls.due_watch import DueWatcher
 from node.runtime.log import LEVELS, EventLog
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.index.index_log import IndexLogWriteError
 from node.sessions.index.sync import IndexSync
 from node.sessions.recording.open_sessions import OpenSessions
 from node.tor.interface import LatestStatus, TorState, TorStatus
+from node.upkeep.supervisor import TaskSupervisor
 
 ROOT = Path(__file__).parents[2]
 LOG = EventLog(out=io.StringIO())
 LOGS = re.compile(r"\.(?:debug|info|warning|error)\(\s*\"[a-z_]+\.")
 ELSEWHERE = {
     "its caller, or a function that it calls, reports it": (
-        "admin_log.unsigned alerts.wait chain.unproven data.damaged part.failed payout.unchecked replicas.paused "
-        "upkeep.failed"
+        "admin_log.unsigned alerts.wait chain.unproven data.damaged part.failed payout.stopped payout.unchecked "
+        "replicas.paused upkeep.failed"
     ),
     "the supervisor counts it": "node.failed request.failed",
     "the watcher of due payouts makes the same attempt": "payroll.unclosed",
     "a check of `doctor` or the monitor finds the cause": (
         "backup.destination backup.failed backup.incomplete chain.stuck connection.refused disk.full identity.twice "
-        "payout.damaged payout.stopped session.damaged settings.rejected upgrade.missed work.failed"
+        "payout.damaged session.damaged settings.rejected upgrade.missed work.failed"
     ),
     "it is the state of a vote or a transaction, which `status` shows": (
         "call.waits chain.resumed chain.silent pool.left transaction.left transfer.unknown tron.sent"
@@ -157,6 +158,16 @@ def watch_payouts(home, work, monkeypatch):
     return partial(watcher.run, Mock(wait_changed=trio.sleep_forever), 60)
 
 
+def send_payouts(home, work, monkeypatch):
+    for name in ("RETRY_S", "SLOWEST_RETRY_S"):
+        monkeypatch.setattr(f"node.payouts.batches.disburse.{name}", 60)
+    sender = PayoutSender.__new__(PayoutSender)
+    work.return_value = []
+    vars(sender).update(_folder=home.payrolls, _log=LOG, _stirred=trio.Event(), _attended=Counter(), _send=work)
+    sender._unfinished_batches = lambda: [Mock()]
+    return sender.run
+
+
 def publish_index(home, work, _monkeypatch):
     annotations = Mock(pending_bodies=AsyncMock(return_value=[]), **{"stirred.wait": partial(trio.sleep, 60)})
     store = Mock(**{"peek.return_value": None})
@@ -187,7 +198,12 @@ def save_evidence(home, work, monkeypatch):
 
 @pytest.mark.parametrize(
     ("job", "error"),
-    [(watch_payouts, UnavailableError), (publish_index, IndexLogWriteError), (save_evidence, OSError)],
+    [
+        (watch_payouts, UnavailableError),
+        (send_payouts, UnavailableError),
+        (publish_index, IndexLogWriteError),
+        (save_evidence, OSError),
+    ],
 )
 async def test_job_is_reported_from_its_third_failure_until_it_succeeds(
     home, nursery, autojump_clock, monkeypatch, job, error
@@ -213,11 +229,6 @@ async def test_session_that_cannot_be_closed_is_reported_until_the_next_start(ho
     assert "session 00000000 cannot be closed (the cause)" in alerting(home)
     start()
     assert not alerting(home)
-
-
-def test_stopped_payout_is_reported(home):
-    note_problem(home.payrolls, 3, "the cause")
-    assert alerting(home) == "the payouts of period 3 are held up: the cause"
 
 
 async def test_access_service_reports_a_tor_that_does_not_start_or_is_unrecommended(

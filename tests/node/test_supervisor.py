@@ -10,7 +10,7 @@ import trio
 
 from node.exits import UnavailableError
 from node.runtime.log import EventLog
-from node.runtime.supervisor import PAUSE_MAX_S, PAUSE_S, TaskSupervisor
+from node.upkeep.supervisor import PAUSE_MAX_S, PAUSE_S, TaskSupervisor
 from pipeline.stores import NoSpaceError
 
 

@@ -22,12 +22,12 @@ from node.net.endpoints import parse_endpoint
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
-from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService
 from node.tor.onion import SUFFIX
 from node.transport.setup import onion_seed
+from node.upkeep.supervisor import SupervisedTasks
 
 if TYPE_CHECKING:
     from node.chain.jsonrpc.server import RpcServer

@@ -9,7 +9,6 @@ from consensus.ids import Millis, SessionId
 from node.backup.passphrase import replace_passphrase
 from node.control.server import ControlServer
 from node.jobs.api import JobApi
-from node.runtime.supervisor import SupervisedTasks
 from node.search.api import SearchApi
 from node.search.index_switch import register_index_switch
 from node.sessions.index.annotation_api import AnnotationApi
@@ -17,6 +16,7 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.keys.key_api import PassphraseApi, PlaybackKeyApi
 from node.sessions.open_home import OpenHome
 from node.sessions.recording.recorder_api import RecorderApi
+from node.upkeep.supervisor import SupervisedTasks
 
 
 def register_local_calls(

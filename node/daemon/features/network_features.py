@@ -25,7 +25,6 @@ from node.network_spec.calls import VoteHandover
 from node.network_spec.membership import load
 from node.network_spec.network_file import combine, newer, open_terms, with_amendment
 from node.overlay.replica_protocol.host_messages import StoragePolicy
-from node.runtime.supervisor import SupervisedTasks
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.tunnels.rendezvous import Rendezvous
@@ -34,6 +33,7 @@ from node.tor.onion import Onion
 from node.tor.rotation import RotatingOnion
 from node.tor.transport import multiaddr
 from node.transport.setup import onion_since
+from node.upkeep.supervisor import SupervisedTasks
 from node.volunteering.api import OwnersApi
 from node.web.process import WebProcess
 

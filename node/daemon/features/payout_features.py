@@ -38,12 +38,12 @@ from node.payouts.stages.stage_api import StageApi
 from node.payouts.stages.stage_plans import StageTools
 from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
-from node.runtime.supervisor import SupervisedTasks
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.transport.setup import tron_of
 from node.tron.outbox import POLL_S as TRON_POLL_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron
+from node.upkeep.supervisor import SupervisedTasks
 
 SANDBOX_POLL_S: Final = 0.5
 """The interval at which a devnet polls its TRON transactions. It is short because a devnet uses a local sandbox."""

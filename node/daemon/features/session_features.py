@@ -4,7 +4,6 @@ from node.backup.restores.record_import import RecordImportApi
 from node.daemon.context import DaemonContext
 from node.daemon.features.local_features import register_local_calls
 from node.daemon.features.store_jobs import StoreJobs
-from node.runtime.supervisor import SupervisedTasks
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
@@ -13,6 +12,7 @@ from node.sessions.replicas.disk_upkeep import DiskUpkeep
 from node.sessions.replicas.recount import follows_older_release, recount
 from node.sessions.replicas.restore_api import RestoreApi
 from node.sessions.storage.replica_disk import ReplicaDisk
+from node.upkeep.supervisor import SupervisedTasks
 
 
 class ReplicaFeature:

@@ -21,6 +21,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.exits import CheckFailedError, UnavailableError, explain_os_errors
+from node.files.failures import FailureStreak
 from node.files.state_file import DamagedFileError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches import batch
@@ -329,27 +330,32 @@ class PayoutSender:
     async def run(self) -> None:
         """Send unfinished and queued batches until cancelled."""
         delays = RetryDelays(RETRY_S, SLOWEST_RETRY_S)
+        failures = FailureStreak(self._folder.parent, "payout-problem.sending")
         while True:
             again_s = delays.next(restart=self._stirred.is_set())
             self._stirred = trio.Event()
-            is_over = all([await self._resume(file) for file in self._unfinished_batches()])
-            with trio.move_on_after(math.inf if is_over else again_s):
+            problems = [problem for file in self._unfinished_batches() if (problem := await self._resume(file))]
+            if problems:
+                failures.add(problems[0])
+            else:
+                failures.reset()
+            with trio.move_on_after(again_s if problems else math.inf):
                 await self._stirred.wait()
 
-    async def _resume(self, file: batch.BatchFile) -> bool:
-        """Continue a stored batch, unless a command does; return False if it must be tried again."""
+    async def _resume(self, file: batch.BatchFile) -> str:
+        """Continue a stored batch, unless a command does; return why it must be tried again, or an empty string."""
         if self._attended[self._path(file)]:
-            return True
+            return ""
         try:
             results = await self._send(file, _ignore_progress, retry=False)
-        except UnavailableError:
-            return False
+        except UnavailableError as error:
+            return f"the payouts of period {file.batch.month} cannot be sent: {error}"
         except CheckFailedError:  # it can never be sent; the outbox finishes what it has
             self._path(file).unlink(missing_ok=True)
         else:
             paid = sum(result.sent.state is OutcomeState.SOLID for result in results)
             self._log.info("payout.sent", month=file.batch.month, transactions=len(results), done=paid)
-        return True
+        return ""
 
 
 def _summary(what: str, reasons: Sequence[str]) -> str:

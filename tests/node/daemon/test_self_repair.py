@@ -17,7 +17,6 @@ from node.exits import UnavailableError
 from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
-from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import open_store
 from node.store import Delete, Put, inspection, redofile, salvage
 from node.store.damage_reports import DatabaseDamagedError, report_damage
@@ -25,6 +24,7 @@ from node.store.inspection import Inspection
 from node.store.integrity import DATA
 from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files
+from node.upkeep.supervisor import TaskSupervisor
 from pipeline.clock import wall_ms
 from tests.node.store.corruption import flip_bit, zero_pages
 from tests.system.homes import typed_here

@@ -95,6 +95,7 @@ async def test_owners_display_is_out_of_reach_or_the_owner_is_warned(barrier, tm
 
 async def test_full_sandbox_can_clean_up_and_is_ended_only_if_it_grows(tmp_path, monkeypatch):
     monkeypatch.setattr(storage, "GRACE_BYTES", 2 * 10**6)
+    monkeypatch.setattr(storage, "SMALL_FILE_BYTES", 10**6)
     monkeypatch.setattr(storage, "SPARED_BYTES", 0)
     space, warnings = SandboxStorage(tmp_path, 4 * 10**6), []
     async with sandbox(tmp_path, space.command()) as run:

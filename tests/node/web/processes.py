@@ -5,8 +5,8 @@ from pathlib import Path
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.runtime.log import EventLog
-from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import Tor
+from node.upkeep.supervisor import TaskSupervisor
 from node.web.process import WebProcess
 
 
