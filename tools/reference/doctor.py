@@ -706,6 +706,7 @@ CODES: Final = {
     "Findings of `--online`": (
         ("online.recording", FAIL, "The test recording failed.", "Run `lucid-node doctor`; check `record.encoder`."),
         ("online.no_video", WARN, "No virtual display starts, so a file was recorded.", "Install the package `xvfb`."),
+        ("online.no_tor", FAIL, "tor or a bridge's program is missing, or tor is external.", "Follow the message."),
         ("online.tor", FAIL, "tor did not connect.", "Check the connection and the clock, or set `tor.bridges`."),
         ("online.publish", FAIL, "The temporary address was not published.", "Check the clock, and try again."),
         ("online.dial", FAIL, "The temporary address was not reached.", "Check the clock, and try again."),

@@ -31,7 +31,7 @@ _LIMITS: Final = {
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
+    """Run the checks of this machine, or the online check."""
     if args.online:
         from node.commands.getting_started.doctor_online import doctor_online
 
@@ -40,6 +40,11 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
         return doctor_online(home, console, args.out, yes=args.yes)
     if args.out or args.yes:
         raise UsageError("--out and --yes belong to the online check: add --online, or remove them")
+    return _diagnose(args, home, console)
+
+
+def _diagnose(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
     from node.health.check_portal import command_without_consent
 
     optional = _access_check(home, is_offline=args.offline) | _tron_check(home, is_offline=args.offline)

@@ -11,6 +11,7 @@ import trio
 
 from consensus.errors import LucidError
 from node.alerts.findings import Finding
+from node.exits import CommandError
 from node.health.online import circuits
 from node.health.online.recording import record_and_verify
 from node.health.online.report import (
@@ -19,6 +20,7 @@ from node.health.online.report import (
     GOOD_ROUND_TRIP_MS,
     HIGH_LATENCY,
     LOW_THROUGHPUT,
+    NO_TOR,
     NO_VIDEO,
     CheckStep,
     OnlineResult,
@@ -152,7 +154,10 @@ class _Check:
         return [_because(no_display, NO_VIDEO)] if no_display else []
 
     async def _bootstrap(self) -> Sequence[Finding]:
-        self._tor = await self._command_tor.start()
+        try:
+            self._tor = await self._command_tor.start()
+        except CommandError as error:  # it names its fix, and the advice about the network would mislead
+            return [_because(str(error), NO_TOR)]
         try:
             await self._command_tor.connected(partial(self._observer.on_progress, CheckStep.TOR))
         finally:

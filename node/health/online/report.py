@@ -65,6 +65,7 @@ FAILURES: Final = {
     CheckStep.TRON: Finding("online.tron", "check its entry in tron.nodes", stops=True),
 }
 """The finding for a step that fails, with the advice that follows the cause."""
+NO_TOR: Final = Finding("online.no_tor", "then run this check again", stops=True)
 NO_VIDEO: Final = Finding("online.no_video", "a file was recorded instead, so video is untested")
 HIGH_LATENCY: Final = Finding("online.latency", "typing will lag; pause other transfers, or try other bridges or none")
 LOW_THROUGHPUT: Final = Finding(
@@ -75,7 +76,7 @@ WEBHOOK_REFUSED: Final = Finding(
     "its front page responds with HTTP 403, so it may block Tor: run `lucid-node alerts test` to find out",
 )
 _CODES: Final = frozenset(
-    {finding.code for finding in (*FAILURES.values(), NO_VIDEO, HIGH_LATENCY, LOW_THROUGHPUT, WEBHOOK_REFUSED)}
+    {finding.code for finding in (*FAILURES.values(), NO_TOR, NO_VIDEO, HIGH_LATENCY, LOW_THROUGHPUT, WEBHOOK_REFUSED)}
     | {f"tron.{requirement}" for requirement in REQUIREMENTS}
 )
 _SHARING_STEPS: Final = (

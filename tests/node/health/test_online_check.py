@@ -29,7 +29,7 @@ from node.testbed.sandbox.blocks import MAINNET_HEIGHT
 from node.testbed.sandbox.process import sandbox
 from node.text.console import Console
 from node.tor.interface import OnionService, TorState, TorStatus
-from node.tor.onion import Onion
+from node.tor.onion import Onion, onion_of
 from node.tor.socks import DialFailedError
 from tests.node.health.online import logged_checks, outcomes, safe_report, webhook
 from tests.node.tor.road import no_network
@@ -240,6 +240,18 @@ def test_without_tor_or_a_display_the_rest_is_still_tried(
     assert hook.requests == ["HEAD /"]
     assert "set tor.bridges" in shown.getvalue()
     assert "Sharing will not work" in shown.getvalue()
+
+
+@pytest.mark.usefixtures("no_recording")
+async def test_external_tor_cannot_publish_but_is_used_for_services(tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text(
+        f'[tor]\nmode = "external"\nsocks = "{tmp_path}/socks"\nonion = "{onion_of(bytes(32))}.onion:80"\n'
+        '[alerts]\nwebhook = "https://push.example/secret"\n'
+    )
+    result = await check_online(Home(tmp_path), plan_online_check(Home(tmp_path)))
+    unusable, unreached = (finding for step in result.steps for finding in step.findings)
+    assert (unusable.code, "bridges" in unusable.mend) == ("online.no_tor", False)
+    assert "cannot connect to tor's SOCKS port" in unreached.mend
 
 
 async def test_damaged_trial_recording_fails(monkeypatch: pytest.MonkeyPatch) -> None:
