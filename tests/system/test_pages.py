@@ -58,6 +58,7 @@ PAGES = (
     "/settings",
     "/settings/advanced",
     "/settings/alerts",
+    "/settings/connection",
     "/settings/network",
     "/settings/owners",
     "/settings/accounts",
