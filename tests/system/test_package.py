@@ -11,6 +11,8 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -24,10 +26,16 @@ from node.testbed.drill import _OVER_USR, MINOR
 from node.updates.build import version_of
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
+from tests.node.alerts.receivers import receiver
+from tests.node.backup.fake_s3 import fake_s3
 from tests.node.tor.conftest import private_tor
+from tests.node.tor.exits import exit_network
+from tests.pipeline.authorities import serving
+from tests.system import installed_checks as checks
 from tests.system.booted import USER
 from tests.system.homes import Homes, poll_until, typed
 from tests.system.indicator import indicator
+from tests.system.installation import ROOTS, Installation
 from tests.system.link_guest import LIVE
 from tests.system.manual import ROOT
 from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, server, tor_browser
@@ -246,3 +254,41 @@ async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devic
     await lucid("service", "install", user=SUDO)
     await server.run("sh", "-euc", f"systemctl stop lucid-node; umount {DISK}; systemctl start lucid-node")
     await awaited("report of the missing disk", lambda: DISK_FAILURE in load_failures(server.path(HOME)))
+
+
+@pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
+def test_packaged_service_serves_a_checkpoint_swaps_disks_and_uses_exits(package: Path) -> None:
+    """No timer is shortened, so the checkpoint and the health check take minutes."""
+    with ExitStack() as stack:
+        authority, webhook, s3 = map(stack.enter_context, (serving(checks.SIGNER), receiver(), fake_s3()))
+        net = stack.enter_context(exit_network())
+        servers = {"tsa.example": authority, "alerts.example": webhook, "s3.example": s3}
+        sites = [net.site(name, server.port) for name, server in servers.items()]
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pk")))
+        with net.entered():
+            machine = Installation(folder, stack, net.torrc, net.enter)
+        stack.callback(lambda: print(machine.logs()))
+        machine.write("/run/lucid.deb", package.read_bytes())
+        machine.run("dpkg", "-i", "/run/lucid.deb")
+        machine.program, machine.patience_s = ["/usr/bin/lucid-node"], 900
+        machine.write("/etc/ssl/certs/ca-certificates.crt", net.ca_file.read_bytes())
+        machine.write(ROOTS, checks.ROOT.pem)
+        alerts = {"alerts_webhook": "https://alerts.example/hook", "alerts_format": "alertmanager"}
+        machine.install({"timestamp_authorities": "https://tsa.example/tsr", "timestamp_roots": ROOTS, **alerts})
+        assert str(ROOT) not in machine.run("systemctl", "cat", "lucid-node")
+        machine.found_network()
+
+        checks.check_backup_to_two_disks(machine)
+        checks.check_backup_to_swapped_disks(machine)
+        checks.check_missing_timestamps_are_requested(machine, authority)
+        checks.check_alert_about_replica_disk(machine, webhook)
+        checks.check_checkpoint_is_served(machine)
+
+        keys, bucket = f"/home/{USER}/bucket.keys", "https://s3.example/bucket"
+        machine.run(*AS_OWNER, "sh", "-c", 'umask 077; printf "%s\\n" "$@" >"$0"', keys, *s3.keys[:2])
+        machine.lucid("backup", "add", bucket, "--keys-file", keys, "--name", "Bucket")
+        machine.sudo("service", "install")  # the keys are outside the data directory
+        machine.backed_up(session := machine.record(), "Bucket")
+        machine.lucid("backup", "check", "--all", "--to", "Bucket")
+        assert any(len(data) > len(machine.recordings[session]) for data in s3.objects.values())
+        assert all(site.visitors for site in sites)
