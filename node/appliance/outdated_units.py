@@ -30,7 +30,7 @@ def check_units(home: Home) -> Iterator[Finding]:
     real = Home(home.path.resolve())
     with suppress(CommandError):  # invalid settings have their own finding
         if node := _wanted(service.UNIT, real):
-            if problem := _problem(real, node):
+            if problem := "; ".join(dict.fromkeys(_problems(real, node))):
                 yield Finding("service.outdated", f"{problem}: run {reinstall_command(real)}")
             yield from _pinned_disks(real)
         listener = _wanted(access_units.ACCESS_UNIT, real)
@@ -88,19 +88,19 @@ def _wanted(file: Path, home: Home) -> Service | None:
     return service.describe_service(home, user and user[1], closed="\nLoadCredentialEncrypted=" in text)
 
 
-def _problem(home: Home, wanted: Service) -> str:
+def _problems(home: Home, wanted: Service) -> Iterator[str]:
     if _differs(service.UNIT, unit(wanted)):
-        return "the service's unit is from another release or for other settings, so some features may fail"
+        yield "the service's unit is from another release or for other settings, so some features may fail"
     for folder in sorted(written_folders(home, home.config())):
         # The mount point of an absent disk is only a guess.
         needed = grant_for(home, folder) if os.path.exists(folder) else folder
         if not _is_granted(needed, _WRITABLE):
-            return f"the service has not been given {needed}, so it cannot reliably write there"
+            yield f"the service has not been given {needed}, so it cannot reliably write there"
     for file in filter(is_hidden, wanted.reads):
         if not _is_granted(file, f"BindReadOnlyPaths|{_WRITABLE}"):
-            return f"the service cannot read {file}"
-    is_blocked = blocks_bridges(home, home.config().tor_bridges)
-    return "the service's firewall blocks the DNS queries of its bridges" if is_blocked else ""
+            yield f"the service cannot read {file}"
+    if blocks_bridges(home, home.config().tor_bridges):
+        yield "the service's firewall blocks the DNS queries of its bridges"
 
 
 def _pinned_disks(home: Home) -> Iterator[Finding]:

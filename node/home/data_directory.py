@@ -408,11 +408,16 @@ def home(option: str | None) -> Home:
     """Return the data directory from --home, else LUCID_HOME, else ~/.lucid. Raise UsageError if unresolvable."""
     named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
     try:
-        return Home(Path(named or _user_home() / ".lucid").absolute())
+        return Home(Path(named or default_path()).absolute())
     except FileNotFoundError:
         raise UsageError(
             "the current directory was removed: change to another, or give the data directory's absolute path"
         ) from None
+
+
+def default_path() -> Path:
+    """Return the path of the data directory if none is named."""
+    return _user_home() / ".lucid"
 
 
 def sudo_user_home() -> Home | None:

@@ -26,7 +26,9 @@ ONLINE: Final = """
 `lucid-node doctor --online`, or **Settings > Connection test** in the web UI, lists whom it will contact and asks
 first. In a script, agree with `--yes`. It works before `init`, and with or without a running node. It starts a tor of
 its own, with your bridges and proxy, or uses the system's. With `tor.mode = "external"` it cannot publish an address,
-so only the recording and the outside services can pass.
+so only the recording and the outside services can pass. A data directory that you name must exist, because the check
+would otherwise run without your bridges. The service cannot test video, and with only Unix sockets it cannot run the
+check at all; use the command instead.
 
 | Step | What it does | Timeout |
 | --- | --- | --- |
@@ -705,8 +707,18 @@ CODES: Final = {
     ),
     "Findings of `--online`": (
         ("online.recording", FAIL, "The test recording failed.", "Run `lucid-node doctor`; check `record.encoder`."),
-        ("online.no_video", WARN, "No virtual display starts, so a file was recorded.", "Install the package `xvfb`."),
-        ("online.no_tor", FAIL, "tor or a bridge's program is missing, or tor is external.", "Follow the message."),
+        (
+            "online.no_video",
+            WARN,
+            "No virtual display starts, so a file was recorded.",
+            "To test video, install `xvfb` and run the check in a terminal, not in the service.",
+        ),
+        (
+            "online.no_tor",
+            FAIL,
+            "tor or a bridge's program is missing, or tor is stopped or external.",
+            "Follow the message.",
+        ),
         ("online.tor", FAIL, "tor did not connect.", "Check the connection and the clock, or set `tor.bridges`."),
         ("online.publish", FAIL, "The temporary address was not published.", "Check the clock, and try again."),
         ("online.dial", FAIL, "The temporary address was not reached.", "Check the clock, and try again."),

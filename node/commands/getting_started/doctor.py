@@ -15,7 +15,7 @@ from node.health import check_system
 from node.health.check_home import all_records
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import backup_summary, protection_status
-from node.home.data_directory import Home
+from node.home.data_directory import Home, default_path
 from node.proofs.vault_check import vault_and_keys
 from node.search.languages import check_ocr
 from node.sessions.keys.key_restore_test import load_key_test
@@ -37,6 +37,8 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 
         if args.offline or args.display:
             raise UsageError("--online tests Tor with a display of its own: remove --offline and --display")
+        if not home.path.exists() and home.path != default_path():
+            home.check()  # a mistyped path would drop the bridges of someone who must not be seen using Tor
         return doctor_online(home, console, args.out, yes=args.yes)
     if args.out or args.yes:
         raise UsageError("--out and --yes belong to the online check: add --online, or remove them")

@@ -42,6 +42,8 @@ def doctor_online(home: Home, console: Console, out: str | None, *, yes: bool) -
     """Run the check if the user agrees. Exit with 1 if a step fails; a slow connection is only a warning."""
     plan = plan_online_check(home)
     file = time.strftime("lucid-check-%Y%m%d-%H%M%S.json", time.gmtime()) if out is None else out
+    if not home.path.exists():
+        console.warn(f"{home.path} does not exist, so no bridges or proxy are used")
     # With --json, nothing else would say whom --yes agrees to.
     (console.warn if console.as_json else console.say)(*_announce(plan))
     if not console.confirm("Start the check?", "nobody was contacted", yes=yes):
@@ -49,7 +51,10 @@ def doctor_online(home: Home, console: Console, out: str | None, *, yes: bool) -
     with output(file) as report_file:
         result = trio.run(check_online, home, plan, _Printer(console, plan))
         report_file.write((report := report_of(result)).encode())
-    console.say(_VERDICTS[result.sharing], f"The report in {file} is safe to send: it has no address, name or path.")
+    console.say(_VERDICTS[result.sharing])
+    if result.has_failed_service:
+        console.say("Not all of your outside services work: see above.")
+    console.say(f"The report in {file} is safe to send: it has no address, name or path.")
     findings = [
         {"check": step.step, "host": step.host, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
         for step in result.steps

@@ -1,6 +1,7 @@
 """The action `check_online`: try what sharing and the outside services need, and give every step a timeout."""
 
 import os
+import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
@@ -31,7 +32,7 @@ from node.home.data_directory import Home
 from node.home.settings import Config
 from node.runtime.nursery import bare_nursery, run_concurrently
 from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
-from node.tor.interface import OnionService, Tor, is_private
+from node.tor.interface import OnionService, Tor, TorState, is_private
 from node.tor.onion import Onion, onion_of
 from node.tor.socks import DialFailedError
 from node.transport.command_tor import CommandTor, open_command_tor
@@ -66,6 +67,15 @@ class OnlineObserver:
 
     def on_result(self, result: OnlineResult) -> None:
         """Take the result so far, whose last step is new."""
+
+
+def has_loopback() -> bool:
+    """Return whether this process can listen for the temporary address. The strictest unit has only Unix sockets."""
+    try:
+        socket.create_server(("127.0.0.1", 0)).close()
+    except OSError:
+        return False
+    return True
 
 
 def plan_online_check(home: Home) -> OnlinePlan:
@@ -160,6 +170,10 @@ class _Check:
             return [_because(str(error), NO_TOR)]
         try:
             await self._command_tor.connected(partial(self._observer.on_progress, CheckStep.TOR))
+        except CommandError as error:
+            if self._tor.status().state is not TorState.DOWN:
+                raise
+            return [_because(str(error), NO_TOR)]  # tor does not run, so the network is not to blame
         finally:
             status = self._tor.status()
             self._result = replace(self._result, tor_version=status.version, tor_progress=status.progress)

@@ -10,6 +10,7 @@ import trio
 
 from node.exits import CheckFailedError
 from node.home.data_directory import Home
+from node.jobs.requests import is_headless_service
 from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.recording.record import record
@@ -33,6 +34,8 @@ async def record_and_verify(encoder: str) -> str:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="lucid-")))
         secrets = create_home(home := Home(folder / "home"), None)
         try:
+            if is_headless_service():
+                raise NoDisplayError("the service's sandbox allows no virtual display")  # noqa: TRY301
             display = await stack.enter_async_context(virtual_display(*SCREEN))
         except NoDisplayError as error:
             no_display = str(error)

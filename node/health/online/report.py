@@ -66,7 +66,9 @@ FAILURES: Final = {
 }
 """The finding for a step that fails, with the advice that follows the cause."""
 NO_TOR: Final = Finding("online.no_tor", "then run this check again", stops=True)
-NO_VIDEO: Final = Finding("online.no_video", "a file was recorded instead, so video is untested")
+NO_VIDEO: Final = Finding(
+    "online.no_video", "a file was recorded instead, so video is untested; a node that only stores needs none"
+)
 HIGH_LATENCY: Final = Finding("online.latency", "typing will lag; pause other transfers, or try other bridges or none")
 LOW_THROUGHPUT: Final = Finding(
     "online.throughput", "scrolling and video will stutter; pause other transfers, or share a smaller screen"
@@ -126,6 +128,11 @@ class OnlineResult:
     def ok(self) -> bool:
         """Whether every step was tried, and none has failed."""
         return not any(step.has_failed for step in self.steps)
+
+    @property
+    def has_failed_service(self) -> bool:
+        """Whether an outside service has failed, which the verdict on sharing does not show."""
+        return any(step.has_failed for step in self.steps if step.step not in _SHARING_STEPS)
 
     @property
     def sharing(self) -> Sharing:

@@ -8,7 +8,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.exits import NotFoundError
-from node.health.online.check import OnlineObserver, OnlinePlan, check_online, plan_online_check
+from node.health.online.check import OnlineObserver, OnlinePlan, check_online, has_loopback, plan_online_check
 from node.health.online.report import CheckStep, OnlineResult, report_of
 from node.home.data_directory import Home
 from node.web.auth import OPERATOR, Form
@@ -63,7 +63,7 @@ async def show_check(request: Request, ask: DaemonClientDep, changed: bool = Fal
         return answer
     plan = await ask.run_in_thread(plan_online_check)
     values = {"run": run, "is_running": False, "plan": plan, "contacts": _contacts(plan), "changed": changed}
-    return page(request, "settings_connection.html", values)
+    return page(request, "settings_connection.html", values, is_confined=not has_loopback())
 
 
 @router.post("", dependencies=[logs("check online")])
@@ -73,7 +73,7 @@ async def start_check(request: Request, ask: DaemonClientDep, sent: Form) -> Res
     if sent["contacts"] != _contacts(plan):
         return see_other(f"{PAGE}?changed=1")
     run: CheckRun | None = request.app.state.online_check
-    if run is None or not run.thread.is_alive():
+    if has_loopback() and (run is None or not run.thread.is_alive()):
         request.app.state.online_check = CheckRun(ask.home, plan)
     return see_other(PAGE)
 

@@ -92,6 +92,12 @@ def test_later_setting_is_reported_until_the_unit_has_it(served: Home, settings:
     assert advice(served) == ""
 
 
+def test_every_path_that_the_unit_lacks_is_named(served: Home) -> None:
+    served.write_settings({"store_chunks_to": "/media/large/old", "timestamp_roots": "/run/user/7/roots.pem"})
+    assert "/media/large/old" in advice(served)
+    assert "/run/user/7/roots.pem" in advice(served)
+
+
 def test_users_removable_disks_and_paths_of_a_drop_in_need_no_new_unit(served: Home) -> None:
     served.write_settings({"backup_to": "/media/daemon/RED/lucid", "store_chunks_to": "/media/large/old"})
     (drop_ins := Path(f"{service.UNIT}.d")).mkdir()

@@ -211,6 +211,34 @@ async def test_nobody_is_contacted_without_consent(
     assert (hook.requests, home.command_tor.exists(), [*tmp_path.iterdir()]) == ([], False, [home.path])
 
 
+async def test_mistyped_data_directory_is_refused_because_it_has_no_bridges(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    refused = await typed(tmp_path / "mistyped", "doctor", "--online", expected=3)
+    assert "mistyped is not a data directory" in refused["error"]
+
+
+@pytest.mark.usefixtures("no_recording")
+async def test_stopped_system_tor_gets_no_advice_about_the_network(tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text(f'[tor]\nmode = "system"\ncontrol = "{tmp_path}/control"\n')
+    result = await check_online(Home(tmp_path), plan_online_check(Home(tmp_path)))
+    (stopped,) = (finding for step in result.steps for finding in step.findings)
+    assert (stopped.code, "bridges" in stopped.mend) == ("online.no_tor", False)
+
+
+async def test_service_tries_no_virtual_display(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(recording, "is_headless_service", lambda: True)
+    assert "sandbox" in await recording.record_and_verify("auto")
+
+
+async def test_page_of_a_service_without_a_network_names_the_command(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.web.settings.connection.has_loopback", lambda: False)
+    (home := Home(tmp_path / "home")).create({})
+    async with served(home.path) as (client, accounts, _):
+        await signed_in(client, accounts)
+        page = (await client.get("/settings/connection")).text
+    assert ("lucid-node doctor --online" in page, "Start the test" in page) == (True, False)
+
+
 def test_timestamp_authorities_wait_for_their_own_consent(tmp_path: Path) -> None:
     assert plan_online_check(Home(tmp_path / "absent")).services == ()
     (tmp_path / "config.toml").write_text('[record]\ntimestamps = "on"\n')
@@ -240,6 +268,7 @@ def test_without_tor_or_a_display_the_rest_is_still_tried(
     assert hook.requests == ["HEAD /"]
     assert "set tor.bridges" in shown.getvalue()
     assert "Sharing will not work" in shown.getvalue()
+    assert "Not all of your outside services work" in shown.getvalue()
 
 
 @pytest.mark.usefixtures("no_recording")
