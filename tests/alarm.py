@@ -20,14 +20,12 @@ def cancel_first() -> None:
         return  # pytest-timeout is using its thread method
 
     def ring(number: int, frame: object) -> None:
-        try:
-            token = trio.lowlevel.current_trio_token()
-        except RuntimeError:
-            last_resort(number, frame)  # type: ignore[arg-type]
-        else:
+        if trio.lowlevel.in_trio_run():
             signal.signal(signal.SIGALRM, last_resort)
             signal.setitimer(signal.ITIMER_REAL, WINDING_UP_S)
-            token.run_sync_soon(_cancel)
+            trio.lowlevel.current_trio_token().run_sync_soon(_cancel)
+        else:
+            last_resort(number, frame)  # type: ignore[arg-type]
 
     signal.signal(signal.SIGALRM, ring)
 

@@ -22,5 +22,6 @@ def test_hanging_run_is_cancelled_and_next_run_is_unaffected(clock: MockClock | 
 
 
 def test_timeout_outside_trio_fails_immediately() -> None:
-    with pytest.raises(pytest.fail.Exception, match="Timeout"):
+    with pytest.raises(pytest.fail.Exception, match="Timeout") as told:
         signal.raise_signal(signal.SIGALRM)
+    assert told.value.__context__ is None  # the runner announces the first error of a chain

@@ -66,7 +66,7 @@ from tests.system.publication import check_onion_responds
 from tests.system.servers import AS_OWNER, HOME, PHRASE
 from tests.system.waiting import COMMAND_POLL_S, awaited
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.timeout(1200)]  # the first test includes the installation
 
 COVERED = set[str]()
 

@@ -20,6 +20,7 @@ def machine(folder: Path) -> Iterator[str]:
         control.listen()
         doors = [f"--server=type=unixio,fd={server.fileno()}", f"--ctrl=type=unixio,fd={control.fileno()}"]
         command = [
+            *("setpriv", "--pdeathsig", "TERM", "--"),  # also if the test is killed
             "swtpm",
             "socket",
             "--tpm2",
