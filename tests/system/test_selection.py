@@ -13,6 +13,7 @@ from Xlib import X
 
 from node.sessions.recording.recorder import DesktopOptions, Recorder
 from node.virtual_desktops.x_server import virtual_display
+from pipeline.sources.activity import audit
 from pipeline.sources.capture import CaptureView, resolve
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Stream
@@ -72,6 +73,7 @@ async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
             await wait_until_viewable(display, chosen)
             async with recording(display, DesktopOptions(window="report", titles=True)) as (recorder, films):
                 video, trail = films[Stream.VIDEO], films[Stream.AUDIT]
+                await trail.until(lambda: any(b"report window" in fragment.data for fragment in trail.fragments))
                 chosen.set_wm_name("another tab")
                 chosen.set_wm_class("tab", "Tab")
                 other = create_window(connection, "report", SECRET, BOX)
@@ -88,6 +90,16 @@ async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
     assert near(pixel(pictures[-1], width, 100, 100), OPEN)
     titles = b"".join(fragment.data for fragment in trail.fragments)
     assert (b"report window" in titles, b"salaries" in titles) == (True, False)
+
+
+async def test_audit_that_is_stopped_while_it_connects_closes_its_connections(monkeypatch) -> None:
+    opened = []
+    monkeypatch.setattr(audit, "open_display", lambda name: opened.append(open_display(name)) or opened[-1])
+    (stop := trio.Event()).set()
+    send, _ = trio.open_memory_channel(10)
+    async with virtual_display(*SCREEN) as display:
+        await audit.audit(send, display=display, now=lambda: 0, stop=stop)
+    assert [connection.display.socket.fileno() for connection in opened] == [-1] * 3
 
 
 async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:

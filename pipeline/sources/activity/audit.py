@@ -123,6 +123,8 @@ async def audit(
         # Back off if the server exits again immediately, because every attempt leaves a gap.
         wait = wait if trio.current_time() - begun < RETRY_S[1] else RETRY_S[0]
         connections = None
+    if connections is not None:  # `stop` was set while they were being opened
+        _close(connections)
     await hearing.end()
 
 
@@ -312,10 +314,14 @@ async def _listen(
                 for connection in connections:
                     _shut_down(connection)
     finally:
-        for connection in connections:
-            with contextlib.suppress(error.ConnectionClosedError, OSError):
-                connection.close()
+        _close(connections)
     return lost[0] if lost else ""
+
+
+def _close(connections: _Connections) -> None:
+    for connection in connections:
+        with contextlib.suppress(error.ConnectionClosedError, OSError):
+            connection.close()
 
 
 async def _either(stop: trio.Event, over: trio.Event) -> None:
