@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -33,6 +34,7 @@ from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
 from node.daemon.chain_retention import ChainRetention, CopiedRows
 from node.ethereum.secp256k1 import address_of
+from node.files.failures import FailureStreak
 from node.runtime.log import EventLog
 from node.sessions.onchain import anchor_evidence
 from node.store import Put
@@ -328,12 +330,13 @@ def test_session_too_long_for_proof_is_rejected_with_both_lengths(
 
 
 async def test_evidence_is_stored_in_parts_before_pruning(
-    anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch
+    anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "PART_BYTES", 1_000)
     monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(anchored.executed))
     store, history = MemoryStore(), ChainRetention.__new__(ChainRetention)
     vars(history).update(_store=store, _folder=None, _trust=anchored.trust, _blocks=20, _log=EventLog("error"))
+    history._unproven = FailureStreak(tmp_path, "evidence")
     calls = {key: unpack(WantedCall, row) for (table, key), row in anchored.rows.items() if table == OUTBOX}
     final = {(OUTBOX, key): pack(replace(call, name=named(0), block=call.number)) for key, call in calls.items()}
     later = {(OUTBOX, (name, "open", 0)): final[OUTBOX, (SESSION, "close", 9)] for name in (bytes(32), b"\xff" * 32)}
