@@ -157,3 +157,4 @@ def define_doctor(parser: CommandParser) -> None:
         "--out", metavar="FILE", help="the file for the report of --online (default: lucid-check-DATE-TIME.json)"
     )
     add_yes(parser)
+    parser.keep_abbreviations("--offline")
