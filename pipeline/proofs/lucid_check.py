@@ -220,7 +220,7 @@ def index_archive(file: IO[bytes]) -> dict[str, tuple[int, int]]:
         raise NotCheckedError("this file holds no proof: ask for the original file")
     require(read_at(file, position, 1024) == bytes(1024), "the archive is cut off")
     while rest := file.read(2**20):
-        require(not any(rest), "the archive has data after its end")
+        require(not any(rest) and len(rest) % 512 == 0, "the archive has data after its end")
     return files
 
 
@@ -326,7 +326,7 @@ def check_manifest(bundle: Bundle) -> None:
 
 def check_policy(bundle: Bundle) -> None:
     """Check 3, the policy."""
-    parts = [incident["what"] for incident in bundle.manifest["incidents"] if incident["what"].startswith("policy ")]
+    parts = [entry["what"] for entry in bundle.manifest["incidents"] if re.match("policy [0-9]", entry["what"])]
     if bundle.opening["policy"] == ZEROS or (not parts and bundle.manifest["closer"] != EPHEMERAL):
         return
     text = ""
@@ -335,10 +335,11 @@ def check_policy(bundle: Bundle) -> None:
         require(part.startswith(prefix), "the parts of the policy are misnumbered")
         text += part.removeprefix(prefix)
     try:
-        signed = decode(base64.b64decode(text, validate=True), SIGNED, "the policy")
+        encoded = base64.b64decode(text)
     except ValueError as error:
         raise NotValidError("the policy is not base64") from error
-    policy = bundle.signed("policy", signed, POLICY, bundle.opening["identity"])
+    require(base64.b64encode(encoded).decode() == text, "the policy is not standard base64")
+    policy = bundle.signed("policy", decode(encoded, SIGNED, "the policy"), POLICY, bundle.opening["identity"])
     require(bundle.digest("policy", policy) == bundle.opening["policy"], "the opening names another policy")
 
 
@@ -432,10 +433,10 @@ def check_handover(bundle: Bundle) -> list[Record]:
     """Check 8, the handover: return the recipients that have a passphrase."""
     if bundle.is_excerpt:
         handover = bundle.load("handover.cbor", HANDOVER)
-        require(handover["recipients"], "the handover has no recipient")
     else:
         handover = bundle.signed("handover", bundle.load("handover.cbor", SIGNED), HANDOVER, bundle.opening["identity"])
     require(handover["session"] == bundle.opening["session"], "the handover is of another session")
+    require(handover["recipients"], "the handover has no recipient")
     return [recipient for recipient in handover["recipients"] if not recipient["key"]]
 
 
@@ -446,7 +447,9 @@ CHUNK_HEADER = struct.Struct(">4sBBBBIQQ32s32s")
 
 def unlock(session: bytes, recipients: list[Record], passphrase: str) -> bytes:
     """Return the secret that a handover holds for a passphrase."""
-    password = unicodedata.normalize("NFC", passphrase).encode()
+    visible = re.sub(r"[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]", "", passphrase)
+    spaced = "".join(" " if unicodedata.category(character) == "Zs" else character for character in visible)
+    password = unicodedata.normalize("NFC", spaced).strip().encode()
     for recipient in recipients:
         passes, memory, salt, sealed = (recipient[name] for name in ("passes", "memory", "salt", "sealed"))
         associated = encode(["lucid/handover/v1", session, passes, memory, salt])
@@ -471,7 +474,8 @@ def decrypt(bundle: Bundle, chunk: Record, secret: bytes) -> tuple[bytes, bytes]
     try:
         content = xchacha_decrypt(sealed[116:], associated, sealed[92:116], keys[:32])
         if not flags & RAW:
-            require(zstandard.frame_content_size(content) == plain, f"{name} misstates the size of its content")
+            frame = zstandard.get_frame_parameters(content)
+            require(frame.content_size == plain and not frame.has_checksum, f"{name} is not compressed as specified")
             content = zstandard.ZstdDecompressor().decompress(content, allow_extra_data=False)
     except (CryptoError, zstandard.ZstdError) as error:
         raise NotValidError(f"{name} cannot be decrypted with the secret in the handover") from error
@@ -677,7 +681,7 @@ def fragment_times(file: IO[bytes], stream: int, run: Run, has_header: bool) -> 
 
 def time_zero(bundle: Bundle) -> int:
     """Return the time of position 0:00."""
-    firsts = [chunk["first"] for chunk in bundle.chunks if chunk["stream"] != AUDIT]
+    firsts = [chunk["first"] for chunk in bundle.chunks if chunk["stream"] != AUDIT and chunk["plain"]]
     return int(min(firsts, default=bundle.opening["started"]))
 
 
@@ -710,6 +714,7 @@ def check_runs(bundle: Bundle, stream: int, runs: list[Run], file: IO[bytes]) ->
 # Exhibit: the video is built again from the decrypted streams, and compared byte for byte.
 
 MATRIX = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
+IGNORED = r"/$|^__MACOSX/|(^|/)(\._[^/]*|\.DS_Store|Thumbs\.db|desktop\.ini)$"
 SILENCE = bytes.fromhex("21 00 49 90 02 19 00 23 80")
 
 
@@ -761,6 +766,7 @@ def fragments(file: IO[bytes], stream: int) -> Iterator[tuple[bytes, bytes, byte
 
 def parameter_sets(description: bytes) -> bytes:
     """Return the sequence and picture parameter sets of a video description, each after its length."""
+    require(description[114] & 3 == 3, "the video does not have lengths of four bytes")
     sets, position = b"", 115
     for mask in (0x1F, 0xFF):
         count, position = description[position] & mask, position + 1
@@ -848,6 +854,7 @@ def compare_video(video: IO[bytes], streams: list[IO[bytes]]) -> None:
     ftyp = box("ftyp", b"isom", 512, b"isomiso2avc1mp41")
     require(start == ftyp + struct.pack(">I4sQ", 1, b"mdat", position - len(ftyp)), fault)
     traks, ends = zip(*(track_box(tracks[stream]) for stream in sorted(tracks)), strict=True)
+    require(max(ends) < 2**32, "the recording is too long for an exhibit")
     head = box(
         "mvhd", 0x1000000, bytes(16), 1000, max(ends).to_bytes(8), 0x10000, 0x1000000, 0, 0, MATRIX, bytes(24), 3
     )
@@ -873,7 +880,8 @@ def compare_exhibit(archive: zipfile.ZipFile, bundle: Bundle, streams: list[IO[b
     """Check every file of an exhibit against its proof, except for the two that are prose."""
     expected = {"lucid-exhibit": b"1\n", **timestamp_files(bundle)}
     names = sorted([*expected, "proof.tar", "video.mp4", "trail.jsonl", "trail.txt", "facts.html"])
-    require(sorted(archive.namelist()) == sorted([*names, "SHA256SUMS"]), "files of the exhibit were added or removed")
+    present = [name for name in archive.namelist() if not re.search(IGNORED, name)]
+    require(sorted(present) == sorted([*names, "SHA256SUMS"]), "files of the exhibit were added or removed")
     with archive.open("video.mp4") as video:
         compare_video(video, streams)
     with archive.open("trail.jsonl") as trail:
@@ -926,8 +934,10 @@ def unpack(file: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], str, zipfile.Z
     if not start.startswith(b"PK\3\4"):
         return file, "", None
     archive = stack.enter_context(zipfile.ZipFile(file))
-    if not {"lucid-exhibit", "proof.tar"} <= set(archive.namelist()):
+    names = archive.namelist()
+    if "lucid-exhibit" not in names and not ("proof.tar" in names and {"facts.html", "trail.jsonl"} & set(names)):
         raise NotCheckedError("this ZIP file is not an exhibit as Lucid writes it: unpack it, and name the proof in it")
+    require("proof.tar" in names, "the exhibit has no proof")
     proof = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
     with archive.open("proof.tar") as member:
         shutil.copyfileobj(member, proof)
