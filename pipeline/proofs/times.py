@@ -1,4 +1,4 @@
-"""Compares the times that a recording claims with independent ones: trusted timestamps and verified anchors.
+"""Compares the times that a recording claims with each other, and with trusted timestamps and verified anchors.
 
 An independent time is an upper bound. It disproves a later claim, but not an earlier one, because a record can be
 timestamped or anchored long after it was signed. Guests sign only the recorder's times, so they add no bound. The
@@ -12,8 +12,8 @@ from typing import Final, Literal, NamedTuple
 
 from consensus.records import unpack
 from pipeline.proofs.bundle import Verdict
-from pipeline.proofs.manifest import Head
-from pipeline.proofs.timestamps import RecordKind, Subject
+from pipeline.proofs.manifest import Closer, Head
+from pipeline.proofs.timestamps import OPENING, RecordKind, Subject
 from pipeline.proofs.visit_verdict import TIME_MAX
 
 CLOCK_TOLERANCE_S: Final = 300
@@ -39,6 +39,13 @@ class Contradiction(NamedTuple):
         return self.claimed - self.bound.no_later_than
 
 
+class DatedRecord(NamedTuple):
+    """The opening or a head, with the Unix time in ms that it states."""
+
+    subject: Subject
+    at: int
+
+
 @dataclass(frozen=True, slots=True)
 class TimeVerdict:
     """The result of the comparison."""
@@ -47,28 +54,30 @@ class TimeVerdict:
     """The largest contradiction for each source and kind of record."""
     unconfirmed_until: int | None = None
     """The earliest independent time, if it is too long after the claimed start to confirm it."""
+    ends_before: DatedRecord | None = None
+    """The record that is dated after the manifest's end. It is no fault: the first release read the wall clock."""
 
     def to_json(self) -> dict[str, object]:
         """Return the field `times` of `verify --json`."""
+        later = self.ends_before
         return {
             "tolerance_s": CLOCK_TOLERANCE_S,
             "contradictions": [
-                {
-                    "source": source,
-                    "record": subject.kind.name.lower(),
-                    "head": subject.number if subject.kind is RecordKind.HEAD else None,
-                    "claimed": claimed,
-                    "no_later_than": no_later_than,
-                }
+                {"source": source, **_subject_to_json(subject), "claimed": claimed, "no_later_than": no_later_than}
                 for (source, subject, no_later_than), claimed in self.contradictions
             ],
             "unconfirmed_until": self.unconfirmed_until,
+            "ends_before": None if later is None else {**_subject_to_json(later.subject), "at": later.at},
         }
 
 
+def _subject_to_json(subject: Subject) -> dict[str, object]:
+    return {"record": subject.kind.name.lower(), "head": subject.number if subject.kind is RecordKind.HEAD else None}
+
+
 def compare_times(verdict: Verdict, bounds: Sequence[TimeBound]) -> TimeVerdict:
-    """Compare each bound with the claims of the record that it covers. An invalid session claims nothing."""
-    if not bounds or not verdict.valid or verdict.opening is None:
+    """Compare the end with the earlier records, and each bound with its record. An invalid session claims nothing."""
+    if not verdict.valid or verdict.opening is None:
         return TimeVerdict()
     tolerance_ms = 1000 * CLOCK_TOLERANCE_S
     claim_of = cache(partial(_latest_claim, verdict))
@@ -78,8 +87,22 @@ def compare_times(verdict: Verdict, bounds: Sequence[TimeBound]) -> TimeVerdict:
         candidate = Contradiction(bound, min(claim_of(bound.subject), TIME_MAX))
         if candidate.ahead_ms > (largest[key].ahead_ms if key in largest else tolerance_ms):
             largest[key] = candidate
-    earliest = min(bound.no_later_than for bound in bounds)
-    return TimeVerdict(tuple(largest.values()), earliest if earliest > verdict.opening.started + tolerance_ms else None)
+    earliest = min((bound.no_later_than for bound in bounds), default=0)
+    unconfirmed_until = earliest if earliest > verdict.opening.started + tolerance_ms else None
+    return TimeVerdict(tuple(largest.values()), unconfirmed_until, _record_after_end(verdict))
+
+
+def _record_after_end(verdict: Verdict) -> DatedRecord | None:
+    """Return the last record that must precede the manifest's end, if it does not.
+
+    One clock gives all these times, so there is no tolerance. A recovered session ends with its last content, and its
+    heads may have continued for hours, as during a pause.
+    """
+    assert verdict.manifest is not None
+    compares_heads = verdict.heads and verdict.manifest.closer is Closer.EPHEMERAL
+    subject = Subject(RecordKind.HEAD, len(verdict.heads) - 1) if compares_heads else OPENING
+    at = _latest_claim(verdict, subject)
+    return DatedRecord(subject, at) if at > verdict.manifest.ended else None
 
 
 def _latest_claim(verdict: Verdict, subject: Subject) -> int:

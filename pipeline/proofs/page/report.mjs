@@ -70,11 +70,12 @@ function timestampItems(all) {
   return [...[...last.values()].map(describe), ...(trusted.length < all.length ? [["open", label("unknownRoot")]] : [])]
 }
 
-function timeItems({ contradictions, tolerance_s, unconfirmed_until }) {
+function timeItems({ contradictions, tolerance_s, unconfirmed_until, ends_before }) {
   const describe = ({ source, record, claimed, no_later_than }) =>
     label("contradiction", label("datedPart")[record], formatTime(claimed), label("timeSource")[source], formatTime(no_later_than), tolerance_s / 60)
   const late = unconfirmed_until === null ? [] : [["open", label("confirmedLate", formatTime(unconfirmed_until))]]
-  return [...contradictions.map((one) => ["bad", describe(one)]), ...late]
+  const inconsistent = ends_before ? [["bad", label("endsBefore", label("datedPart")[ends_before.record], formatTime(ends_before.at))]] : []
+  return [...inconsistent, ...contradictions.map((one) => ["bad", describe(one)]), ...late]
 }
 
 function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork, excerpt) {
@@ -193,11 +194,12 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
   const [headline, ...explanation] = isExcerpt
     ? [...excerptVerdict(excerpt, heading, isPlayable(verdict)), ...(verdict.manifest.gaps.length ? [gapSummary(verdict.manifest)] : [])]
     : [label(isMisdated && tone !== "bad" ? "misdated" : heading), label(why), completeness(verdict, trail)]
-  const summary = [...(isMisdated ? [label("misdatedWhy")] : []), ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const timeNotices = [isMisdated && "misdatedWhy", found.times.ends_before && "inconsistentTimes"].filter(Boolean).map((name) => label(name))
+  const summary = [...timeNotices, ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
   if (tailsMatch) changes.push(["good", label("tailsMatch")])
   if (isExcerpt) changes.push(...excerptItems(excerpt))
-  const isOpen = verdict.anchored.untrusted || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
+  const isOpen = verdict.anchored.untrusted || found.times.ends_before || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
   return {
     match,
     tone: isMisdated ? "bad" : isTrusted && isOpen ? "open" : tone,

@@ -169,6 +169,7 @@ export function describeGap(gap) {
 
 /** Describes an entry of a trail. An event of an unknown kind or with unexpected fields is listed as it is. */
 export function describeEntry({ event, guest, name, gap, recipients = [] }) {
+  if (gap?.isUnprovable) return label("unprovable", formatLength(gap.last - gap.first))
   if (gap?.isWithheld) return label("eventsWithheld", formatLength(gap.last - gap.first))
   if (gap) {
     const [nothing, length] = [nothingOf(gap), formatLength(Number(gap.last) - Number(gap.first))]

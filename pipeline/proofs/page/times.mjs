@@ -1,10 +1,11 @@
-// Compares the times that a recording claims with independent ones. The rules are those of pipeline/proofs/times.py.
+// Compares the times that a recording claims with each other and with independent ones, as pipeline/proofs/times.py does.
 import { unpack } from "./records.mjs"
 import { KINDS } from "./timestamps.mjs"
 
+const EPHEMERAL = 0
 const CLOCK_TOLERANCE_S = 300
 const TIME_MAX = 253_402_300_799_000
-export const NO_TIMES = { tolerance_s: CLOCK_TOLERANCE_S, contradictions: [], unconfirmed_until: null }
+export const NO_TIMES = { tolerance_s: CLOCK_TOLERANCE_S, contradictions: [], unconfirmed_until: null, ends_before: null }
 
 function boundsOf({ anchored: { chain }, timestamps = [] }, networkSpec) {
   const anchors = chain ? [["opening", null, chain.opened], ...[...chain.heads].map((entry) => ["head", ...entry]), ["manifest", null, chain.closed]] : []
@@ -23,10 +24,19 @@ function latestClaim({ opening, manifest, heads, chunks }, { record, head }) {
   return claims.reduce((latest, claim) => (claim > latest ? claim : latest))
 }
 
+/** A recovered session ends with its last content, so its heads may be later. */
+function recordAfterEnd(verdict) {
+  const { heads, manifest } = verdict
+  const subject = heads.length && manifest.closer === EPHEMERAL ? { record: "head", head: heads.length - 1 } : { record: "opening", head: null }
+  const at = latestClaim(verdict, subject)
+  return at > manifest.ended ? { ...subject, at } : null
+}
+
 /** Returns the field `times` of `verify --json` for a valid session. */
 export function compareTimes(verdict, networkSpec) {
   const bounds = boundsOf(verdict, networkSpec)
-  if (!bounds.length) return NO_TIMES
+  const ownTimes = { ...NO_TIMES, ends_before: recordAfterEnd(verdict) }
+  if (!bounds.length) return ownTimes
   const tolerance = 1000 * CLOCK_TOLERANCE_S
   const ahead = ({ claimed, no_later_than }) => claimed - no_later_than
   const [claims, largest] = [{}, {}]
@@ -37,5 +47,5 @@ export function compareTimes(verdict, networkSpec) {
     if (ahead(candidate) > (largest[key] ? ahead(largest[key]) : tolerance)) largest[key] = candidate
   }
   const earliest = bounds.reduce((least, { no_later_than }) => Math.min(least, no_later_than), Infinity)
-  return { ...NO_TIMES, contradictions: Object.values(largest), unconfirmed_until: earliest > Number(verdict.opening.started) + tolerance ? earliest : null }
+  return { ...ownTimes, contradictions: Object.values(largest), unconfirmed_until: earliest > Number(verdict.opening.started) + tolerance ? earliest : null }
 }
