@@ -9,6 +9,7 @@ before that piece. A gap that a source reports for the same period is merged wit
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -16,12 +17,14 @@ import trio
 from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.clock import POLL_S, ClockSet, SessionClock, Suspended
+from pipeline.proofs.wording import SHARING_RELEASED, STARTING, SUSPENDED, Wording, join_reasons
 from pipeline.session import Source, SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
 
-SUSPENDED: Final = "the machine was suspended"
 GRACE_MS: Final = 2_000
 NOTABLE_MS: Final = 1_000
+_PART_OF_PAUSE: Final = (STARTING, SHARING_RELEASED)
+"""Reasons that a source gives while it resumes. Naming them would make one pause look like two interruptions."""
 
 RestartableSource = Callable[[trio.MemorySendChannel[Piece], trio.Event], Awaitable[None]]
 """A source that sends its remaining data and returns soon after its event is set. It can be called again."""
@@ -36,29 +39,29 @@ class PauseController:
         self._was_set = was_set
         self._suspends: list[Suspended] = []
         self._lines: list[_GapInserter] = []
-        self._pause = ""
+        self._pause: Wording | None = None
         self._changed = trio.Event()
         self._next_poll = trio.CancelScope()
 
     @property
     def paused(self) -> str:
         """The reason for the current pause, or an empty string if the session is not paused."""
-        return self._pause
+        return str(self._pause or "")
 
     @property
     def is_quiet(self) -> bool:
         """Whether a pause has taken effect, so that no source is capturing."""
         return bool(self._pause) and not any(line.capturing for line in self._lines)
 
-    def pause(self, reason: str) -> None:
+    def pause(self, reason: Wording) -> None:
         """Stop all capture until `resume` is called."""
         self._change(self._pause or reason)
 
     def resume(self) -> None:
         """Resume capture."""
-        self._change("")
+        self._change(None)
 
-    def _change(self, reason: str) -> None:
+    def _change(self, reason: Wording | None) -> None:
         self._pause = reason
         self._wake()
 
@@ -121,10 +124,10 @@ class PauseController:
 
         return going_on
 
-    async def _capture(self, capturing: RestartableSource, line: "_GapInserter") -> str:
-        """Run the source once. Return the reason for the pause that stopped it, or "" if it was not paused."""
+    async def _capture(self, capturing: RestartableSource, line: "_GapInserter") -> Wording | None:
+        """Run the source once. Return the reason for the pause that stopped it, or None if it was not paused."""
         ending = trio.Event()
-        reason = ""
+        reason: Wording | None = None
         send, receive = trio.open_memory_channel[Piece](0)
 
         async def end() -> None:
@@ -184,7 +187,7 @@ class _GapInserter:
         self._away: Gap | None = None
         self.capturing = False
 
-    def start_gap(self, reason: str) -> None:
+    def start_gap(self, reason: Wording) -> None:
         """Start a gap in the recording that lasts until the source next sends anything."""
         self._away = self._away or Gap(self._now(), self._now(), reason)
 
@@ -203,7 +206,7 @@ class _GapInserter:
                 case Gap():
                     # The first frame after a suspend may have been captured before it. The source then reports a gap
                     # that has already been sent.
-                    rest = Gap(max(piece.first, self._missed), piece.last, piece.reason)
+                    rest = replace(piece, first=max(piece.first, self._missed))
                     is_new = rest.first == piece.first or rest.last - rest.first >= NOTABLE_MS
                     await self._send_gap(piece.last, rest if is_new else None)
             self._last = max(self._last, piece.last)
@@ -229,6 +232,8 @@ class _GapInserter:
         missing = [Gap(max(self._last, one.first), one.last, SUSPENDED) for one in slept]
         if self._away is not None:
             missing.append(Gap(self._away.first, until, self._away.reason))
+            if other is not None and other.reason in _PART_OF_PAUSE:
+                other = replace(other, reason=self._away.reason)
             self._away = None
         if other is not None:
             missing.append(other)
@@ -236,4 +241,5 @@ class _GapInserter:
             last = max(one.last for one in missing)
             first = min(last, *(one.first for one in missing))
             self._missed = last
-            await self._send.send(Gap(first, last, "; ".join(dict.fromkeys(one.reason for one in missing))))
+            reason = join_reasons(one.reason for one in missing)
+            await self._send.send(Gap(first, last, reason, other.detail if other else ""))

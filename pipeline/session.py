@@ -20,24 +20,26 @@ from consensus import merkle
 from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from consensus.signing import KeyPair
+from pipeline.proofs import wording
 from pipeline.proofs.manifest import (
     CHUNKS_MAX,
     Chunk,
     Closer,
     GapNote,
     Head,
-    Incident,
     Listing,
     Manifest,
+    Note,
     Opening,
     Participant,
     Signed,
     Tail,
     identity,
+    new_note,
     order,
-    public_reason,
     sign,
 )
+from pipeline.proofs.wording import WordedError, Wording, wording_of
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.seal import SessionKeys
 from pipeline.sealing.writer import SealingPool, TooManyGapsError, Writer, WriterContext
@@ -56,8 +58,11 @@ Source = Callable[[trio.MemorySendChannel[Piece]], Awaitable[None]]
 """Sends a stream's pieces, and returns when there are no more or its `stop` event is set."""
 
 
-class SourceLostError(LucidError):
-    """A source cannot continue. The message is recorded in the manifest as the reason for the session's end."""
+class SourceLostError(WordedError):
+    """A source cannot continue. The manifest gives `reason` for the session's end; `detail` is for the owner."""
+
+    def __init__(self, reason: Wording, detail: str = "") -> None:
+        super().__init__(detail or reason, wording=reason)
 
 
 class SessionNotClosedError(LucidError):
@@ -120,11 +125,11 @@ async def record(
     *,
     stop: trio.Event,
     now: Callable[[], Millis],
-    noted: Callable[[GapNote], None] = lambda _gap: None,
+    noted: Callable[[GapNote, str], None] = lambda _gap, _detail: None,
     stored: Callable[[Chunk], None] = lambda _chunk: None,
     exact: bool = False,
     cut_points: bool = False,
-    notes: Sequence[Incident] = (),
+    notes: Sequence[Note] = (),
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
     on_failure: Callable[[Exception], None] = lambda _error: None,
@@ -156,7 +161,7 @@ async def record(
         heads.leaves.append(chunk.leaf())
         stored(chunk)
         if next(counted) == CHUNKS_MAX - LAST_CHUNKS:
-            failed(SourceLostError(f"nearly {CHUNKS_MAX} chunks, the limit of a session: start a new one"))
+            failed(SourceLostError(wording.TOO_MANY_CHUNKS(CHUNKS_MAX)))
 
     bench = SealingPool(terms.bounds, WORKERS)
     keys = SessionKeys(opening.network, opening.session, terms.secret)
@@ -189,7 +194,7 @@ async def _run_stream(
     try:
         if isinstance(source, int):
             if not await writer.run_file(source, now, stop):
-                failed(SourceLostError(f"stopped after {writer.offset:,} bytes, before the end of the file"))
+                failed(SourceLostError(wording.FILE_UNFINISHED(writer.offset)))
             return
         send, receive = trio.open_memory_channel[Piece](CHANNEL_PIECES)
         async with trio.open_nursery() as nursery:
@@ -258,7 +263,7 @@ async def _close(
     heads: _Heads,
     writers: Sequence[Writer],
     failures: Sequence[Exception],
-    notes: Sequence[Incident],
+    notes: Sequence[Note],
     participants: Sequence[Participant],
     now: Callable[[], Millis],
 ) -> Manifest:
@@ -272,12 +277,13 @@ async def _close(
     if heads.leaves or any(writer.closing_tails for writer in writers):
         await _write_head(heads, writers, ledger, now)
     chunks = order([chunk for writer in writers for chunk in writer.chunks])
+    reasons = [wording_of(failure, wording.FAILED) for failure in failures[:16]]
     manifest = Manifest(
         session=opening.session,
         opening=identity(opening, opening.network),
         ended=now(),
         complete=not failures,
-        reason=public_reason(failures[0]) if failures else "closed by the recorder",
+        reason=str(reasons[0] if reasons else wording.CLOSED),
         closer=Closer.EPHEMERAL,
         chunk_count=len(chunks),
         root=merkle.root([chunk.leaf() for chunk in chunks]),
@@ -285,7 +291,7 @@ async def _close(
         heads=heads.number,
         last_head=heads.previous,
         gaps=tuple(gap for writer in writers for gap in writer.gaps),
-        incidents=(*notes, *(Incident(now(), False, public_reason(failure)) for failure in failures[:16])),
+        incidents=(*notes, *(new_note(now(), reason) for reason in reasons)),
         participants=tuple(participants),
     )
     await ledger.closed(sign(manifest, terms.ephemeral, opening.network))

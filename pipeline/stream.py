@@ -6,8 +6,12 @@ unit (one fMP4 fragment, or some complete audit lines), so chunks are cut betwee
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import TYPE_CHECKING
 
 from consensus.ids import Millis
+
+if TYPE_CHECKING:
+    from pipeline.proofs.wording import Wording
 
 
 class Stream(IntEnum):
@@ -33,7 +37,9 @@ class Gap:
 
     first: Millis
     last: Millis
-    reason: str
+    reason: "Wording"
+    detail: str = ""
+    """The source's own message. It may be private, so only the audit trail gets it."""
 
 
 Piece = Fragment | Gap

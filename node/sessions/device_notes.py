@@ -6,18 +6,20 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.records import pack
+from pipeline.proofs.wording import DEVICE_NOTE_START, Published
 from pipeline.sealing.participants import load_notes
 
-_BEFORE: Final = "unattended visit of the device “"
 _AFTER: Final = "”, which signed in with "
 _INCIDENT: Final = rb"\xa4av\x01bat\x1b.{8}dwhat(?:\x78.|\x79..)"
 """The canonical encoding of an `Incident` up to its text. Searching for it is many times faster than decoding."""
-_NOTE: Final = re.compile(rb"%b%b([^\x00-\x1f]+)%b" % (_INCIDENT, _BEFORE.encode(), _AFTER.encode()), re.DOTALL)
+_NOTE: Final = re.compile(
+    rb"%b%b([^\x00-\x1f]+)%b" % (_INCIDENT, DEVICE_NOTE_START.encode(), _AFTER.encode()), re.DOTALL
+)
 
 
-def device_note(name: str, factor: str) -> str:
+def device_note(name: str, factor: str) -> Published:
     """Return the note that names a device. Stored manifests depend on its wording."""
-    return f"{_BEFORE}{name}{_AFTER}{factor}"
+    return Published(f"{DEVICE_NOTE_START}{name}{_AFTER}{factor}")
 
 
 def device_in(manifest: bytes | None) -> str | None:

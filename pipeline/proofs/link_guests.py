@@ -9,16 +9,17 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus.ids import Millis, NodeId
-from pipeline.proofs.manifest import Incident, Manifest
+from pipeline.proofs import wording
+from pipeline.proofs.manifest import Incident, Manifest, Note, new_note
 from pipeline.proofs.policy import is_policy_part
 
-LINK_CAVEAT: Final = "the owner served the page that made this key, so its signatures prove nothing against the guest"
+LINK_CAVEAT: Final = wording.LINK_CAVEAT
 _MARK: Final = re.compile(r"guest ([0-9a-f]{64}) came by link: ")
 
 
-def link_guest_incident(key: NodeId, at: Millis) -> Incident:
+def link_guest_incident(key: NodeId, at: Millis) -> Note:
     """Return the manifest entry that marks a key as that of a guest by link."""
-    return Incident(at, False, f"guest {key.hex()} came by link: {LINK_CAVEAT}")
+    return new_note(at, wording.LINK_GUEST(int.from_bytes(key, "big")))
 
 
 def is_link_guest_note(incident: Incident) -> bool:

@@ -16,13 +16,14 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, ClassVar, Final, NewType
 
 from consensus import merkle
 from consensus.encoding import MalformedError, Value, encode
 from consensus.ids import NO_NETWORK, Address, Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Between, Most, Size, from_value, pack, to_value, unpack
 from consensus.signing import KeyPair, digest, verify
+from pipeline.proofs.wording import Published, Wording
 from pipeline.stream import Stream
 
 GAPS_MAX: Final = 16_384
@@ -162,6 +163,15 @@ class Incident:
     what: Long
 
 
+Note = NewType("Note", Incident)
+"""An incident that may be signed: one from `new_note`, or a part of the owner's policy."""
+
+
+def new_note(at: Millis, what: Wording | Published, *, damaging: bool = False) -> Note:
+    """Return an incident for a new manifest."""
+    return Note(Incident(at, damaging, str(what)))
+
+
 class Role(IntEnum):
     """The role of a participant other than the owner."""
 
@@ -237,7 +247,7 @@ def first_frame_time(opening: Opening, chunks: Sequence[Chunk]) -> Millis:
 
 
 def public_reason(failure: Exception | str) -> str:
-    """Describe a failure for a signed record, which auditors read and nobody can edit: without local paths."""
+    """Describe a failure without local paths, for a guest or the audit trail. Signed records need a `Wording`."""
     return _PATH.sub("[path]", str(failure))[:1000]
 
 

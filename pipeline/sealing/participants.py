@@ -9,7 +9,7 @@ from consensus.ids import NodeId
 from consensus.records import from_value, to_value
 from consensus.signing import verify
 from pipeline.durable import replace
-from pipeline.proofs.manifest import Incident, Opening, Participant, consent
+from pipeline.proofs.manifest import Incident, Note, Opening, Participant, consent
 from pipeline.proofs.policy import POLICY_FILE
 
 NAME: Final = "participants"
@@ -62,7 +62,7 @@ def load_link_guests(folder: Path) -> tuple[NodeId, ...]:
     return keys
 
 
-def save_notes(folder: Path, notes: Sequence[Incident]) -> None:
+def save_notes(folder: Path, notes: Sequence[Note]) -> None:
     """Write what the manifest must say about the guests besides their keys. Raises OSError."""
     replace(folder / NOTES_NAME, encode([to_value(note) for note in notes]))
 

@@ -26,6 +26,7 @@ from consensus.ids import Digest, Millis
 from consensus.records import unpack
 from consensus.signing import KeyPair
 from pipeline.durable import replace as keep
+from pipeline.proofs import wording
 from pipeline.proofs.link_guests import link_guest_incident
 from pipeline.proofs.manifest import (
     Chunk,
@@ -35,13 +36,15 @@ from pipeline.proofs.manifest import (
     Incident,
     Listing,
     Manifest,
+    Note,
     Opening,
+    new_note,
     order,
-    public_reason,
     sign,
 )
 from pipeline.proofs.manifest import identity as identity_of
 from pipeline.proofs.policy import POLICY_FILE, policy_incidents, verify_policy
+from pipeline.proofs.wording import Wording, public_part, wording_of
 from pipeline.sealing import journal, participants
 from pipeline.sealing.restore import DamagedChunkError, holds, open_chunk
 from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, open_sealed
@@ -51,7 +54,7 @@ from pipeline.session import SessionStorage
 from pipeline.stores import Interrupted
 from pipeline.stream import Stream
 
-REASON = "the recorder stopped without closing the session; closed at recovery"
+REASON = wording.CLOSED_AT_RECOVERY
 INCIDENTS_MAX = 256
 """Further incidents are only counted."""
 
@@ -66,11 +69,11 @@ class _RecoveryState:
 
     chunks: list[Chunk]
     gaps: list[GapNote]
-    incidents: list[Incident] = field(default_factory=list)
+    incidents: list[Note] = field(default_factory=list)
     last: Millis = field(default=Millis(0))
     unread: list[Path] = field(default_factory=list)
     """Journals with unreadable records."""
-    untimed: list[str] = field(default_factory=list)
+    untimed: list[Chunk] = field(default_factory=list)
     """Chunks that were adopted from their files without timestamps."""
 
 
@@ -90,51 +93,50 @@ async def close(
     opening = kept.opening
     keys = SessionKeys(opening.network, opening.session, secret)
     rest = _RecoveryState(
-        list(kept.chunks), list(kept.gaps), last=max((c.last for c in kept.chunks), default=opening.started)
+        list(kept.chunks), list(kept.gaps), last=max([opening.started, *(chunk.last for chunk in kept.chunks)])
     )
     journals = journal.find(storage.journals)
     heads = [unpack(Head, head.body) for head in kept.heads]
     for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, kept, heads, keys, storage):
-        rest.incidents.append(Incident(now(), True, sentence))
+        rest.incidents.append(new_note(now(), sentence, damaging=True))
     for stream in opening.streams:
         entries = [entry for entry in journals if entry[0] is stream]
         for wrong in await _adopt_files(stream, entries, heads, sealed, keys, storage, rest):
-            rest.incidents.append(Incident(now(), True, public_reason(wrong)))
+            rest.incidents.append(new_note(now(), wrong, damaging=True))
         await _seal_rest(stream, entries, heads, keys, storage, rest, now)
     try:
         guests = await trio.to_thread.run_sync(participants.load_participants, storage.journals, opening)
         by_link = await trio.to_thread.run_sync(participants.load_link_guests, storage.journals)
         notes = await trio.to_thread.run_sync(participants.load_notes, storage.journals)
-    except MalformedError as error:
+    except MalformedError:
         guests, by_link, notes = (), (), ()
-        rest.incidents.append(Incident(now(), True, f"who took part cannot be read any more: {error}"))
+        rest.incidents.append(new_note(now(), wording.GUESTS_UNREADABLE, damaging=True))
     chunks = order(rest.chunks)
-    lost = [chunk.name for chunk in chunks if not (chunk.plain or chunk.flags & Flags.LAST)]
-    rest.incidents += [
-        Incident(now(), True, f"{name} was lost: it is neither sealed nor in a journal") for name in lost
+    lost = [
+        wording.CHUNK_LOST(chunk.stream, chunk.index)
+        for chunk in chunks
+        if not (chunk.plain or chunk.flags & Flags.LAST)
     ]
+    rest.incidents += [new_note(now(), sentence, damaging=True) for sentence in lost]
     if rest.untimed:
-        what = (
-            f"{len(rest.untimed)} chunks from {rest.untimed[0]} on were taken in from their files: their records, "
-            "with times and gaps, were lost"
-        )
-        rest.incidents.append(Incident(now(), False, what))
+        first = rest.untimed[0]
+        rest.incidents.append(new_note(now(), wording.UNTIMED(len(rest.untimed), first.stream, first.index)))
     if (more := len(rest.incidents) - INCIDENTS_MAX) > 0:
-        rest.incidents[INCIDENTS_MAX:] = [Incident(now(), True, f"and {more} more")]
-    marks = [*notes, *(link_guest_incident(key, opening.started) for key in by_link)]
+        rest.incidents[INCIDENTS_MAX:] = [new_note(now(), wording.MORE(more), damaging=True)]
+    marks = [*map(_public_note, notes), *(link_guest_incident(key, opening.started) for key in by_link)]
     manifest = Manifest(
         session=opening.session,
         opening=identity_of(opening, opening.network),
         ended=rest.last,
         complete=False,
-        reason=REASON,
+        reason=str(REASON),
         closer=Closer.IDENTITY,
         chunk_count=len(chunks),
         root=merkle.root([chunk.leaf() for chunk in chunks]),
         listing=identity_of(Listing(chunks), opening.network),
         heads=len(kept.heads),
         last_head=identity_of(heads[-1] if heads else opening, opening.network),
-        gaps=tuple(rest.gaps),
+        gaps=tuple(replace(gap, reason=str(public_part(gap.reason, wording.NOT_PUBLISHED))) for gap in rest.gaps),
         incidents=(*_policy(storage.journals, opening), *marks, *rest.incidents),
         participants=guests,
     )
@@ -145,6 +147,13 @@ async def close(
         file.unlink(missing_ok=True)
     participants.remove_session_files(storage.journals)
     return manifest
+
+
+def _public_note(saved: Incident) -> Note:
+    """Return a saved note without any free text, which the recorder of an earlier version may have put there."""
+    if saved.what.startswith(wording.DEVICE_NOTE_START):
+        return Note(saved)
+    return new_note(saved.at, public_part(saved.what, wording.NOT_PUBLISHED), damaging=saved.damaging)
 
 
 def _read_unless_lost(read: Callable[[], bytes]) -> bytes | None:
@@ -180,9 +189,9 @@ async def _adopt_files(
     keys: SessionKeys,
     storage: SessionStorage,
     rest: _RecoveryState,
-) -> list[str]:
+) -> list[Wording]:
     """Add the chunks that were sealed but not yet listed at the crash. Return any conflicts with signed heads."""
-    wrong: list[str] = []
+    wrong: list[Wording] = []
     while True:
         line = [chunk for chunk in rest.chunks if chunk.stream is stream]
         count = line[-1].index + 1 if line else 0
@@ -200,19 +209,20 @@ async def _adopt_files(
             return wrong
         chunk, plain = seen
         start = sum(before.plain for before in line)
-        lost = GapNote(stream, start, rest.last, rest.last, "the recorder noted a gap; its record was lost")
+        lost = GapNote(stream, start, rest.last, rest.last, str(wording.GAP_RECORD_LOST))
         gaps = _padded(() if book is None else book.gaps, chunk.gaps - noted, lost)
         if book is not None and book.last:
             first, last = book.first, book.last
         else:
             first = last = rest.last
-            rest.untimed.append(chunk.name)
+            rest.untimed.append(chunk)
         chunk = replace(chunk, first=first, last=last)
         await storage.ledger.sealed(chunk, gaps)
         rest.chunks.append(chunk)
         rest.gaps += gaps
         rest.last = max(rest.last, last)
-        wrong += _check_against_heads(heads, journal.Recovered(stream, count, plain, first, last, (), ()), keys, "file")
+        if _contradicts_heads(heads, journal.Recovered(stream, count, plain, first, last, (), ()), keys):
+            wrong.append(wording.FILE_DIFFERS(stream, count))
 
 
 def _padded(gaps: Sequence[GapNote], count: int, lost: GapNote) -> tuple[GapNote, ...]:
@@ -249,7 +259,7 @@ def _inspect_file(
 
 def _check_unheaded_chunks(
     kept: Interrupted, heads: Sequence[Head], keys: SessionKeys, storage: SessionStorage
-) -> list[str]:
+) -> list[Wording]:
     """Check the recorded chunks that no head covers, before the identity key signs them. Return the problems found."""
     vouched = {leaf for head in heads for leaf in head.leaves}
     wrong = []
@@ -257,24 +267,20 @@ def _check_unheaded_chunks(
         if chunk.leaf() in vouched:
             continue
         if (data := _read_unless_lost(partial(storage.sink.read, chunk.file))) is None:
-            wrong.append(f"{chunk.name} is in the records, its file is not there")
+            wrong.append(wording.FILE_MISSING(chunk.stream, chunk.index))
             continue
         try:
             open_chunk(kept.opening, chunk, data, keys)
         except DamagedChunkError as error:
-            wrong.append(str(error))
+            wrong.append(wording_of(error, wording.DAMAGED))
     return wrong
 
 
-def _check_against_heads(
-    heads: Sequence[Head], saved: journal.Recovered, keys: SessionKeys, where: str = "journal"
-) -> list[str]:
-    """Return a message if a head commits to different data than was recovered for an open chunk."""
+def _contradicts_heads(heads: Sequence[Head], saved: journal.Recovered, keys: SessionKeys) -> bool:
+    """Return whether a head commits to different data than was recovered for an open chunk."""
     tails = [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (saved.stream, saved.index)]
     # Missing bytes are left to the verifier, whose fault names the head.
-    wrong = [tail for tail in tails if len(saved.data) >= tail.size and not holds(tail, saved.data, keys)]
-    name = f"{saved.stream.name.lower()}/{saved.index}"
-    return [f"the {where} of {name} holds other bytes than a head vouches for"] if wrong else []
+    return any(len(saved.data) >= tail.size and not holds(tail, saved.data, keys) for tail in tails)
 
 
 async def _seal_rest(
@@ -289,14 +295,15 @@ async def _seal_rest(
     line = [chunk for chunk in rest.chunks if chunk.stream is stream]
     count = line[-1].index + 1 if line else 0
     if count > len(line):
-        missing = f"the records lack {count - len(line)} chunks of the {stream.name.lower()}"
-        rest.incidents.append(Incident(now(), True, missing))
+        rest.incidents.append(new_note(now(), wording.RECORDS_MISSING(count - len(line), stream), damaging=True))
     left: dict[int, journal.Recovered] = {}
     for _, index, file in journals:
         inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if inspected.damage else []
-        damage = (*inspected.damage, *(_check_against_heads(heads, inspected, keys) if index >= count else ()))
-        rest.incidents += [Incident(now(), True, public_reason(sentence)) for sentence in damage]
+        damage = [public_part(sentence, wording.DAMAGED) for sentence in inspected.damage]
+        if index >= count and _contradicts_heads(heads, inspected, keys):
+            damage.append(wording.JOURNAL_DIFFERS(stream, index))
+        rest.incidents += [new_note(now(), sentence, damaging=True) for sentence in damage]
         if index >= count and (inspected.data or inspected.gaps):
             left[index] = inspected
     end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)

@@ -24,6 +24,7 @@ from blake3 import blake3
 from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Tail
+from pipeline.proofs.wording import GAP_REASON_MAX, TOO_MANY_GAPS
 from pipeline.sealing.chunk import Bounds, Cutter, Plaintext, in_memory
 from pipeline.sealing.cut_points import Padder
 from pipeline.sealing.journal import Journal
@@ -154,8 +155,8 @@ class WriterContext:
     """Called when storing fails. The session then shuts down."""
     stored: Callable[[Chunk], None]
     """Called with each chunk once it is in the ledger."""
-    noted: Callable[[GapNote], None]
-    """Called with each gap."""
+    noted: Callable[[GapNote, str], None]
+    """Called with each gap and its private detail."""
 
 
 class Writer:
@@ -278,13 +279,11 @@ class Writer:
 
     def _add_gap(self, gap: Gap) -> None:
         if len(self.gaps) >= GAPS_MAX:
-            raise TooManyGapsError(
-                f"{GAPS_MAX} gaps in the {self.stream.name.lower()}, the limit of a session: start a new one"
-            )
-        note = GapNote(self.stream, self.offset, gap.first, gap.last, gap.reason[:200])
+            raise TooManyGapsError(TOO_MANY_GAPS(GAPS_MAX, self.stream))
+        note = GapNote(self.stream, self.offset, gap.first, gap.last, gap.reason[:GAP_REASON_MAX])
         self.gaps.append(note)
         self._open.gaps.append(note)
-        self.context.noted(note)
+        self.context.noted(note, gap.detail)
 
     def _due(self) -> float:
         opened = self._open

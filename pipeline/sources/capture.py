@@ -22,6 +22,8 @@ from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
 from pipeline.programs import python_command
+from pipeline.proofs import wording
+from pipeline.proofs.wording import WordedError, Wording, join_reasons, public_part
 from pipeline.sources.encoding.encoders import ENCODERS, Encoder
 from pipeline.sources.encoding.encoders import encoder as named
 from pipeline.sources.messages import (
@@ -68,7 +70,7 @@ class PortalRequiredError(CaptureUnavailableError):
     """The display can be captured only through the desktop portal."""
 
 
-class CaptureLostError(LucidError):
+class CaptureLostError(WordedError):
     """No frame was captured for too long. The session ends with an incident, and the recording so far is kept."""
 
 
@@ -269,8 +271,9 @@ async def capture(
     while True:
         sent = outlet.sent
         async with feed(shown.portal) as fds:
-            reason = await _run(command, fds, outlet, stop, steered, bounds, on_start)
-        outlet.start_gap(reason, away=outlet.away)
+            message = await _run(command, fds, outlet, stop, steered, bounds, on_start)
+        if message != outlet.detail:
+            outlet.start_gap(message, away=outlet.away)
         outlet.set_rate(fps, "")
         if stop.is_set():
             break
@@ -279,8 +282,9 @@ async def capture(
             failing = trio.current_time()
         since_when, most = (outlet.seen, bounds.away_s) if outlet.away else (failing, bounds.failing_s)
         if trio.current_time() - since_when >= most:
+            reason = join_reasons([wording.NO_PICTURE_LEFT, outlet.reason or wording.NO_SCREEN])
             await outlet.close()
-            raise CaptureLostError(f"there is no picture of {display} any more: {reason}")
+            raise CaptureLostError(f"there is no picture of {display} any more: {message}", wording=reason)
         with trio.move_on_after(delays.next(restart=outlet.sent > sent)):
             await stop.wait()
             break
@@ -307,7 +311,8 @@ class _FrameSender:
         self._beginning = b""
         self._number = 0
         self._is_throttled = False
-        self.reason = ""  # why there has been no frame since then
+        self.reason: Wording | None = None  # why there has been no frame since then
+        self.detail = ""
         self.away = False
         """Whether the display is unavailable, as opposed to a failure of the screen process."""
         self.patient = patient
@@ -315,12 +320,12 @@ class _FrameSender:
         self.seen = trio.current_time()
         """The number of frames sent, and the time of the last one."""
 
-    def start_gap(self, reason: str, *, away: bool = False) -> None:
-        """Note that frames are missing, unless `reason` is empty. The gap reports the last of several reasons."""
-        if reason:
-            self.reason = reason
+    def start_gap(self, message: str, *, away: bool = False) -> None:
+        """Note that frames are missing, unless `message` is empty. The gap reports the last of several reasons."""
+        if message:
+            self.reason, self.detail = public_part(message, wording.NO_SCREEN), message
             self.away = away
-            self._view.missing(reason)
+            self._view.missing(message)
 
     def set_rate(self, fps: int, reason: str) -> None:
         """Report a limit on the frame rate, or its end if `reason` is empty."""
@@ -334,6 +339,8 @@ class _FrameSender:
             case MessageKind.EPOCH:
                 self._beginning = message.body
                 self._number = 0
+            case MessageKind.LOST if Flag.PUBLIC in message.flags:
+                self.reason = public_part(message.body.decode(errors="replace"), wording.NO_SCREEN)
             case MessageKind.LOST:
                 self.patient |= Flag.SEEN in message.flags  # a frame still in the encoder counts as a successful start
                 self.start_gap(message.body.decode(errors="replace"), away=True)
@@ -358,10 +365,10 @@ class _FrameSender:
 
     async def _gap(self, last: Millis) -> None:
         if not self.sent and last - self._last >= START_MS:
-            self.reason = self.reason or "the process that sees the screen was still starting"
+            self.reason = self.reason or wording.STARTING
         if self.reason:
-            await self._send.send(Gap(self._last, last, self.reason))
-            self.reason = ""
+            await self._send.send(Gap(self._last, last, self.reason, self.detail))
+            self.reason, self.detail = None, ""
 
 
 async def _run(
@@ -397,7 +404,7 @@ async def _run(
             nursery.start_soon(_end, stop, steering, asking, screen)
             reason = await _read(stdout, inbox, outlet, bounds, FIRST_PICTURE_S if portal_fds else 0)
             if not reason:
-                reason = "the process that sees the screen closed its output and did not end"
+                reason = wording.NOT_ENDED
                 with trio.move_on_after(GRACE_S):
                     status = await screen.wait()
                     await silenced.wait()
@@ -425,8 +432,8 @@ async def _read(
         if data is None:
             outlet.away |= outlet.sent > 0  # a server that hangs may return, like one that is gone
             if trio.current_time() - wait.deadline > bounds.silent_s:
-                return "the recorder itself was held up"
-            return f"neither the X server nor the encoder answered for {bounds.silent_s:g} s"
+                return wording.HELD_UP
+            return wording.NO_ANSWER(round(bounds.silent_s * 1000))
         if not data:
             return ""
         try:
@@ -435,9 +442,9 @@ async def _read(
         except MalformedVideoError as problem:
             return str(problem)
         if outlet.away and not outlet.sent and not outlet.patient:
-            raise NoDisplayError(outlet.reason)
+            raise NoDisplayError(outlet.detail, wording=outlet.reason)
         if outlet.away and trio.current_time() - outlet.seen >= bounds.away_s:
-            return outlet.reason
+            return outlet.detail
 
 
 async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray, over: trio.Event) -> None:
@@ -459,8 +466,8 @@ async def _end(stop: trio.Event, steering: CaptureControl, asking: trio.abc.Asyn
 
 def _describe_exit(status: int, tail: bytes | bytearray) -> str:
     if status < 0:
-        return f"the process that sees the screen was killed by {signal.Signals(-status).name}"
-    return f"the process that sees the screen ended with status {status}: {_last_line(tail)}"
+        return wording.KILLED(-status)
+    return f"{wording.EXITED(status)}: {_last_line(tail)}"
 
 
 def _last_line(text: bytes | bytearray) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from enum import IntEnum, IntFlag
 from typing import Final, NamedTuple
 
+from pipeline.proofs.wording import INVALID_MESSAGE
 from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
@@ -26,6 +27,7 @@ NEEDS_PORTAL: Final = 4
 """Exit status of a single check if only the desktop portal can capture the display."""
 
 _HEAD: Final = struct.Struct(">BBQI")
+_DETAIL_BYTES: Final = 3_000  # with the fixed wording, less than the 4,096 bytes that a pipe delivers in one piece
 
 
 def link_code(rate: float) -> int:
@@ -64,6 +66,8 @@ class Flag(IntFlag):
     LAST = 4
     SEEN = 8
     """At least one frame was captured before the display was lost."""
+    PUBLIC = 16
+    """This is the fixed wording for the preceding LOST. Parents up to 0.5.0 ignore the flag, and sign the last text."""
 
 
 class ScreenMessage(NamedTuple):
@@ -73,9 +77,14 @@ class ScreenMessage(NamedTuple):
     at: int
     body: bytes
     flags: Flag = Flag(0)
+    detail: bytes = b""
+    """The private explanation of a LOST. It is sent in the same write, as a LOST of its own before this one."""
 
     def pack(self) -> bytes:
         """Encode the message for the pipe."""
+        if self.detail:
+            private = self._replace(body=self.detail[:_DETAIL_BYTES], detail=b"")
+            return private.pack() + self._replace(flags=self.flags | Flag.PUBLIC, detail=b"").pack()
         return _HEAD.pack(self.kind, self.flags, self.at, len(self.body)) + self.body
 
 
@@ -94,10 +103,10 @@ class ScreenMessageParser:
         while len(self._pending) >= _HEAD.size:
             kind, flags, ms, length = _HEAD.unpack_from(self._pending)
             if kind not in _KINDS or length > PIECE_BYTES_MAX or ms >= 1 << 63:
-                raise MalformedVideoError("the process that sees the screen sent an invalid message")
+                raise MalformedVideoError(INVALID_MESSAGE)
             end = _HEAD.size + length
             if end > len(self._pending):
                 return
             body = bytes(self._pending[_HEAD.size : end])
             del self._pending[:end]
-            yield ScreenMessage(MessageKind(kind), ms, body, Flag(flags & 15))
+            yield ScreenMessage(MessageKind(kind), ms, body, Flag(flags & 31))

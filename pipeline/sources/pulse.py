@@ -64,7 +64,7 @@ class _RecordStream:
         self._failure = "the sound server cannot be reached"
         self._check(pulse.pa_context_connect(self._context, f"unix:{socket}".encode(), _NO_AUTOSPAWN, None) == 0)
         self._wait(lambda: pulse.pa_context_get_state(self._context), _CONTEXT_READY)
-        self._failure = f"the sound device {device} is not available"
+        self._failure = f"the sound device is not available: {device}"
         self._stream = pulse.pa_stream_new(self._context, b"recording", _SAMPLE_SPEC, None)
         self._check(bool(self._stream))
         buffer = (c_uint32 * 5)(*[_DEFAULT] * 4, _FRAGMENT_BYTES)

@@ -25,6 +25,8 @@ import av
 
 from consensus.backoff import RetryDelays
 from pipeline.programs import enter
+from pipeline.proofs import wording
+from pipeline.proofs.wording import Wording, wording_of
 from pipeline.sources.encoding.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
@@ -194,8 +196,8 @@ class ScreenCapture:
         """The same time on the monotonic clock, which stops during a suspend."""
         self._paced = 0
         """The time of the next frame at a constant frame rate."""
-        self._slowest = (0, "")
-        self._why = ""
+        self._slowest = (0, wording.TOO_BUSY)
+        self._why = (wording.NO_SCREEN, "")
         self._lost = False
         """Whether frames are missing since the last one, so that the next frame starts a new segment."""
 
@@ -209,7 +211,11 @@ class ScreenCapture:
                     self._watch_across_resizes(view)
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # If the server is already known to be gone, keep the original reason.
-                self._report_gap(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
+                if self._lost and isinstance(problem, NoXServerError):
+                    self._report_gap(*self._why)
+                else:
+                    fallback = wording.NO_SCREEN if isinstance(problem, NoDisplayError) else wording.ENCODER_FAILED
+                    self._report_gap(wording_of(problem, fallback), str(problem))
                 self._wishes.wait(delays.next(restart=self._at > before))
 
     def _watch_across_resizes(self, view: ScreenSource) -> None:
@@ -232,7 +238,7 @@ class ScreenCapture:
                 begun = clock()
                 fps = min(self._wishes.fps, self._throttle.limit.fps)
                 interval = 1000 // fps
-                with self._during(f"the X server of {self._display} did not answer"):
+                with self._during(wording.X_SILENT):
                     area = self._area = view.area()
                     changed = view.changed()
                     if segment is None or segment.area != area or self._lost:
@@ -316,7 +322,7 @@ class ScreenCapture:
         if not segment.encode(at, wanted, self._send_message, only_with_tiles=not (new or due), rate=self._wishes.rate):
             return False
         self._at, self._awake = at, begun
-        self._slowest = clock(time.CLOCK_MONOTONIC) - begun, "the recorder did not take its pictures"
+        self._slowest = clock(time.CLOCK_MONOTONIC) - begun, wording.NOT_TAKEN
         return True
 
     def _detect_gap(self, at: int) -> bool:
@@ -325,24 +331,26 @@ class ScreenCapture:
             return False
         asleep = at - self._at - (clock(time.CLOCK_MONOTONIC) - self._awake)
         took, step = self._slowest
-        busy = step if took >= STILL_MS else "the machine was too busy to look at the screen"
-        self._report_gap("the machine was suspended" if asleep >= MISSING_MS else busy)
+        busy = step if took >= STILL_MS else wording.TOO_BUSY
+        self._report_gap(wording.SUSPENDED if asleep >= MISSING_MS else busy)
         return True
 
     def _wait_for_light(self, view: ScreenSource, segment: SegmentEncoder) -> None:
         """Report a gap in the recording, instead of sending frames, while the screen is black."""
         while not self._wishes.stopped and view.area() == segment.area and view.is_dark(segment.area):
-            self._report_gap("the screen is all black: switched off, locked, or hidden from X programs")
+            self._report_gap(wording.BLACK)
             self._wishes.wait(STILL_MS / 1000)
         self._light = clock()
 
-    def _report_gap(self, reason: str) -> None:
+    def _report_gap(self, reason: Wording, detail: str = "") -> None:
         self._lost = True
-        self._why = reason
-        self._send_message(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), Flag(Flag.SEEN * bool(self._at))))
+        self._why = reason, detail
+        flags = Flag(Flag.SEEN * bool(self._at))
+        private = b"" if detail == reason else detail.encode(errors="replace")
+        self._send_message(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), flags, private))
 
     @contextmanager
-    def _during(self, reason: str) -> Iterator[None]:
+    def _during(self, reason: Wording) -> Iterator[None]:
         """Time a capture step. If frames turn out to be missing, the slowest step's `reason` explains the gap."""
         begun = clock()
         yield

@@ -26,6 +26,7 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.programs import python_command
+from pipeline.proofs.wording import NO_SOUND, SOUND_FELL_SILENT, public_part
 from pipeline.sources.pulse import RATE
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.system_packages import missing_program
@@ -224,7 +225,7 @@ class _SoundSender:
         start, missing = timeline.place(len(ready))
         first = self._moment(start)
         if not self.lost and number > 1 and missing > LEAP:
-            self.lost = "the sound server fell silent"
+            self.lost = SOUND_FELL_SILENT
         await self._gap(first)
         data = fragment(number, start, ready)
         self.end, self._last = timeline.end, self._moment(timeline.end)
@@ -236,7 +237,7 @@ class _SoundSender:
 
     async def _gap(self, until: Millis) -> None:
         if self.lost:
-            await self._send.send(Gap(min(self._last, until), until, self.lost))
+            await self._send.send(Gap(min(self._last, until), until, public_part(self.lost, NO_SOUND), self.lost))
             self.lost = ""
 
     def _moment(self, samples: int) -> Millis:

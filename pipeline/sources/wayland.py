@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
+from pipeline.proofs.wording import MONITOR_OFF
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.x11.viewport import Area, CaptureTarget, NoXServerError
@@ -159,7 +160,9 @@ class WaylandSession:
         wanted = portion.monitor
         if portion.identity:
             if portion.identity not in outputs:
-                raise NoDisplayError(f"the monitor {portion.identity} is disconnected or switched off")
+                raise NoDisplayError(
+                    f"the monitor {portion.identity} is disconnected or switched off", wording=MONITOR_OFF
+                )
             return outputs[portion.identity]
         if wanted.isdigit() and 1 <= int(wanted) <= len(outputs):
             return list(outputs.values())[int(wanted) - 1]
@@ -353,7 +356,9 @@ class Compositor(WaylandSession):
             self._send(self._frame, 1)
             self._ready, self._failures = opcode == 2, 0 if opcode == 2 else self._failures + 1
             if self._failures > FAILURES:
-                raise NoDisplayError(f"the monitor of {self._name} shows nothing: it is switched off")
+                raise NoDisplayError(
+                    f"the monitor of {self._name} shows nothing: it is switched off", wording=MONITOR_OFF
+                )
             if self._failures:  # the output may have been resized
                 self._request_copy()
 

@@ -26,7 +26,7 @@ NOT_COMPARED = {"key", "button", "clock", "agreement"}
 
 def test_only_overlapping_gaps_with_one_reason_are_joined() -> None:
     gaps = [(1, 12, 19, "paused"), (0, 10, 20, "paused"), (2, 0, 99, "no device"), (0, 20, 30, "paused")]
-    gaps += [(2, 100, 110, "paused"), (0, 101, 111, "paused")]
+    gaps += [(2, 100, 110, "paused"), (0, 101, 111, "paused; the process that sees the screen was still starting")]
     given = [dict(zip(("stream", "first", "last", "reason"), gap, strict=True)) for gap in gaps]
     module = (ROOT / "pipeline/proofs/page/trail.mjs").as_uri()
     script = f"import {{ joinGaps }} from '{module}'; console.log(JSON.stringify(joinGaps({json.dumps(given)})))"

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from consensus.ids import Millis
+from pipeline.proofs.wording import NO_SCREEN, WINDOW_CLOSED
 from pipeline.sources.capture import (
     LAST_MS,
     START_MS,
@@ -234,7 +235,7 @@ until_stopped()
 """)
     assert summarise(await record(2)) == [
         b"head0picture1",
-        "the process that sees the screen ended with status 1: trouble number 2",
+        "the process that sees the screen ended with status 1",
         b"head3picture1",
     ]
 
@@ -262,7 +263,7 @@ out(head, picture(2)); until_stopped()
     missing, seen = list[str](), list[bool]()
     view = CaptureView(missing=missing.append, seen=lambda _at, changed: seen.append(changed))
     pieces = await record(2, Limits(failing_s=0.1), view=view)
-    assert summarise(pieces) == [b"head0picture1", "its server has gone", b"head0picture2"]
+    assert summarise(pieces) == [b"head0picture1", NO_SCREEN, b"head0picture2"]
     assert missing == ["its server has gone"] * 10
     assert seen == [True, True]
 
@@ -289,7 +290,7 @@ out(ScreenMessage(MessageKind.LOST, 0, b"it did not answer", Flag.SEEN)); time.s
 out(head, picture(1))
 until_stopped()
 """)
-    assert summarise(await record(1)) == ["it did not answer", b"head0picture1"]
+    assert summarise(await record(1)) == [NO_SCREEN, b"head0picture1"]
 
 
 async def test_stderr_flood_does_not_block_frames(fake: Fake) -> None:
@@ -312,7 +313,7 @@ out(picture(2 + os.read(wishes, 1)[0])); until_stopped()
             steering.pace(7)
             steering.keyframe()
 
-    ended = "the process that sees the screen ended with status 0: it says nothing"
+    ended = "the process that sees the screen ended with status 0"
     pieces = await record(4, view=CaptureView(seen=seen), steering=steering)
     assert summarise(pieces) == [b"head0picture1", b"picture9", ended, b"head1picture1", b"picture9"]
     steering.keyframe()  # not an error without a running process
@@ -355,3 +356,16 @@ async def test_a_missing_setpriv_names_its_package(tmp_path: Path, monkeypatch: 
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(NoEncoderError, match="setpriv is not installed: apt-get install util-linux"):
         await probe()
+
+
+async def test_only_fixed_wording_of_the_screen_process_becomes_a_reason(fake: Fake) -> None:
+    fake("""
+def loses(*parts, **detail):
+    return ScreenMessage(MessageKind.LOST, began, *parts, **detail)
+out(head, picture(1), lost("the window “Salaries” was closed"))  # as version 0.5.0 does
+out(head, picture(2), loses(b"the recorded window was closed", detail=b"Salaries"))
+out(head, picture(3), loses(b"Salaries", Flag.PUBLIC))
+out(head, picture(4)); until_stopped()
+""")
+    gaps = [(piece.reason, piece.detail) for piece in await record(4) if isinstance(piece, Gap)]
+    assert gaps == [(NO_SCREEN, "the window “Salaries” was closed"), (WINDOW_CLOSED, "Salaries"), (NO_SCREEN, "")]

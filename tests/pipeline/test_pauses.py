@@ -11,6 +11,7 @@ import trio.testing
 from consensus.ids import Millis
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.pauses import SUSPENDED, PauseController, RestartableSource
+from pipeline.proofs.wording import LOCKED, PAUSED, SHARING_RELEASED, STARTING, X_SILENT
 from pipeline.session import SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
 
@@ -172,7 +173,7 @@ async def test_source_gap_spanning_a_suspend_is_merged_with_it(autojump_clock: t
         await send.send(Fragment(b"a", machine.clock.now(), machine.clock.now()))
         before = machine.clock.now()
         await trio.sleep(5)
-        await send.send(Gap(before, machine.clock.now(), "no pictures came"))
+        await send.send(Gap(before, machine.clock.now(), X_SILENT))
         await send.send(Fragment(b"b", machine.clock.now(), machine.clock.now()))
         await ending.wait()
 
@@ -182,7 +183,30 @@ async def test_source_gap_spanning_a_suspend_is_merged_with_it(autojump_clock: t
         await trio.sleep(3)
 
     (pieces,) = await machine.play(source, act=act)
-    assert gaps(pieces, machine.opened) == [(0, 65_000, f"{SUSPENDED}; no pictures came")]
+    assert gaps(pieces, machine.opened) == [(0, 65_000, f"{SUSPENDED}; {X_SILENT}")]
+
+
+@pytest.mark.parametrize("reason", [STARTING, SHARING_RELEASED, LOCKED])
+async def test_slow_resume_is_part_of_the_pause(autojump_clock: trio.testing.MockClock, reason: str) -> None:
+    machine = Machine()
+
+    async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+        if machine.at():
+            resumed = machine.clock.now()
+            await trio.sleep(3)
+            await send.send(Gap(resumed, machine.clock.now(), reason, "private"))
+        await ending.wait()
+
+    async def act() -> None:
+        await trio.sleep(1)
+        machine.breaks.pause(PAUSED)
+        await trio.sleep(10)
+        machine.breaks.resume()
+        await trio.sleep(5)
+
+    ((gap,),) = await machine.play(source, act=act)
+    assert gaps([gap], machine.opened) == [(1_000, 14_000, f"{PAUSED}; {LOCKED}" if reason == LOCKED else PAUSED)]
+    assert gap.detail == "private"
 
 
 async def test_wall_clock_change_is_reported_and_leaves_no_gap(autojump_clock: trio.testing.MockClock) -> None:

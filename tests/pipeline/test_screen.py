@@ -221,7 +221,7 @@ def test_cause_of_gap_is_reported_before_new_segment(played: Callable[..., Simul
         simulation.asleep += 60_000
 
     simulation = played(5_000, {2_000: slow})
-    assert losses(simulation) == ["the X server of :7 did not answer"]
+    assert losses(simulation) == ["the X server did not answer"]
     assert kinds(simulation) == "EPLEP"
     # A frame is never older than its timestamp.
     assert [at for at, _ in pictures(simulation) if 2_000 + INTERVAL < at < 5_000] == []
@@ -243,7 +243,7 @@ def test_recording_resumes_after_server_loss_which_is_reported(played: Callable[
         9_000: lambda simulation: setattr(simulation, "away", ""),
     }
     simulation = played(12_000, script)
-    assert set(losses(simulation)) == {"the server has gone"}
+    assert set(losses(simulation)) == {"the display has gone"}
     assert kinds(simulation) == "EPLEP"
     lost = [one.at for one in simulation.messages if one.kind is MessageKind.LOST]
     assert all(later - earlier <= 2_500 for earlier, later in pairwise(lost)), "silence would mean something else"
@@ -263,7 +263,9 @@ def test_persistently_black_screen_is_a_gap_until_it_changes(played: Callable[..
 
 def test_missing_display_is_reported_and_yields_no_frames(played: Callable[..., Simulation]) -> None:
     simulation = played(3_000, away="connection refused")
-    assert set(losses(simulation)) == {"connection refused"}
+    assert {(message.body, message.detail) for message in simulation.messages} == {
+        (b"the display has gone", b"connection refused")
+    }
     assert pictures(simulation) == []
     assert issubclass(NoXServerError, NoDisplayError)
 

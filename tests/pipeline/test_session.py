@@ -15,6 +15,7 @@ from trio.testing import MockClock
 from consensus.ids import Digest, Millis
 from consensus.records import unpack
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Head, Manifest, Signed
+from pipeline.proofs.wording import WINDOW_CLOSED
 from pipeline.sealing import recovery
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, find, recover
@@ -155,7 +156,7 @@ async def test_gaps_are_counted_per_chunk_listed_and_reported(autojump_clock: Mo
         fragment(b""),
         gap(),
     ]
-    await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)}, noted=reported.append)
+    await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)}, noted=lambda note, _: reported.append(note))
     manifest = valid_manifest(disk)
     assert list(manifest.gaps) == reported
     assert [(note.offset, note.reason) for note in reported] == [(0, "late"), (100, "x" * 200), (9000, "it died")]
@@ -348,7 +349,7 @@ async def test_journal_failure_ends_session_without_data_loss(
     monkeypatch.setattr(Journal, step, failing)
     manifest = await recording(of, disk.storage, {Stream.VIDEO: script(*PIECES)})
     assert manifest == valid_manifest(disk)
-    assert manifest.reason == str(BROKEN)
+    assert manifest.reason == "the operating system reported an error: Input/output error"
     assert DATA.startswith(b"".join(plain(disk, of)))
     assert not list(disk.folder.iterdir())
 
@@ -409,9 +410,17 @@ async def test_failure_to_store_head_ends_session_with_intact_chain(
     assert manifest.reason == "the disk is full"
 
 
-@pytest.mark.parametrize("error", [SourceLostError("the screen is gone"), OSError(5, "the screen is gone")])
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (SourceLostError(WINDOW_CLOSED, "“Salaries” was closed"), WINDOW_CLOSED),
+        (OSError(5, "Salaries", "/srv/Salaries"), "the operating system reported an error: Input/output error"),
+        (OSError(28, "Salaries", "Salaries"), "the disk or the quota is full"),
+        (OSError("Salaries"), "the recording failed"),
+    ],
+)
 async def test_lost_source_ends_all_streams_with_its_reason(
-    autojump_clock: MockClock, disk: Disk, error: Exception
+    autojump_clock: MockClock, disk: Disk, error: Exception, reason: str
 ) -> None:
     of, stop = terms(), trio.Event()
 
@@ -428,7 +437,7 @@ async def test_lost_source_ends_all_streams_with_its_reason(
     manifest = await recording(of, disk.storage, {Stream.VIDEO: lost, Stream.AUDIT: other}, stop)
     assert manifest == valid_manifest(disk)
     assert not manifest.complete
-    assert "the screen is gone" in manifest.reason
+    assert [manifest.reason] == [incident.what for incident in manifest.incidents] == [reason]
     assert (plain(disk, of), plain(disk, of, Stream.AUDIT)) == ([b"picture"], [b"key\nend\n"])
 
 

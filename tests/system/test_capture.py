@@ -225,9 +225,9 @@ async def test_trail_resumes_after_x_server_restart_with_gap(monkeypatch: pytest
     number, trail, lost = free_display(), Trail(), list[str]()
     lose = _AuditSender.lose
 
-    def noted(hearing: _AuditSender, reason: str, since: Millis | None = None) -> None:
+    def noted(hearing: _AuditSender, reason: str, since: Millis | None = None, **detail: str) -> None:
         lost.append(reason)
-        lose(hearing, reason, since)
+        lose(hearing, reason, since, **detail)
 
     monkeypatch.setattr(_AuditSender, "lose", noted)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
@@ -241,7 +241,7 @@ async def test_trail_resumes_after_x_server_restart_with_gap(monkeypatch: pytest
                 await trail.until(lambda turn=turn: len(trail.gaps) == turn)  # type: ignore[misc]
                 if turn:
                     assert left - 200 <= trail.gaps[-1].first <= back <= trail.gaps[-1].last <= now()
-                    assert trail.gaps[-1].reason.startswith(f"the X server of :{number} has gone: ")
+                    assert trail.gaps[-1].detail.startswith(f"the X server of :{number} has gone: ")
                 await xdotool(f":{number}", "key", "F5")
                 await trail.until(lambda turn=turn: trail.raw.count(b'"fn":1') == turn + 1)  # type: ignore[misc]
         gone = now()
@@ -292,4 +292,5 @@ async def test_crashed_watcher_is_restarted(monkeypatch: pytest.MonkeyPatch, tmp
         await xdotool(f":{number}", "key", "F5")
         await trail.until(lambda: b'"fn":1' in trail.raw)
         trail.stop.set()
-    assert trail.gaps[0].reason.endswith("ValueError: a key that nobody expects")
+    assert trail.gaps[0].detail.endswith("ValueError: a key that nobody expects")
+    assert trail.gaps[0].reason == "the display has gone"

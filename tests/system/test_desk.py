@@ -130,7 +130,7 @@ async def check_policy_violation(owner: Path, guest: Path, page: Browser, displa
                 assert await sharing.wait() == 3
     verdict = await typed(owner, "verify", "last")
     assert (verdict["valid"], verdict["complete"], verdict["incidents"]) == (True, False, [verdict["reason"]])
-    assert "Chat came to the front" in verdict["reason"]
+    assert verdict["reason"].startswith("another application came to the front")
     assert 'Only these applications are visible: "xterm"; the session ends' in " ".join(verdict["policy"])
 
 

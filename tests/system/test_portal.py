@@ -264,7 +264,7 @@ async def test_cancelled_and_unanswered_dialogs_and_a_lock_are_errors(
 async def test_stream_without_pictures_is_explained(user: User) -> None:
     async with user.at(fake_gnome([SMALL], lacking=["pictures"])) as desktop, desktop.agreeing():
         async with user.portal() as portal:
-            with pytest.raises(NoDisplayError, match=r"sends no picture \(none within 8 s\): .*DMA-BUF.*KDE Plasma"):
+            with pytest.raises(NoDisplayError, match=r"sends no picture: none within 8 s; .*DMA-BUF.*KDE Plasma"):
                 await screen_size(DISPLAY, CaptureView(portal=portal))
             assert not portal.is_live
 

@@ -160,7 +160,7 @@ async def test_x_server_restart_with_new_size_leaves_one_gap() -> None:
     gap, *_ = film.gaps
     before, after, *_ = film.epochs()
     assert film.gaps_then == 1  # type: ignore[attr-defined]
-    assert gap.reason == f"the X server of {display} has gone"
+    assert (gap.reason, gap.detail) == ("the display has gone", f"the X server of {display} has gone")
     assert (gap.first, gap.last) == (before[-1].last, after[0].first)
     assert (decoded(before)[:2], decoded(after)[:2]) == ((640, 480), (800, 600))
 

@@ -119,7 +119,7 @@ async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
             chosen = create_window(connection, "report", OPEN, BOX)
             film = await capture_during(display, act, window="report")
     assert count_secret_pixels(film) == 0
-    assert [gap.reason for gap in film.gaps] == [CLOSED]
+    assert [(gap.reason, gap.detail) for gap in film.gaps] == [("the recorded window was closed", CLOSED)]
 
 
 async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
@@ -199,6 +199,7 @@ async def test_unplugged_audio_device_leaves_gap_until_reconnected(
             await pactl("load-module", "module-null-sink", "sink_name=headset")
             await sound.pictures(2)
     kinds = [type(piece) for piece in sound.pieces]
-    assert "headset.monitor is not available" in sound.gaps[0].reason
+    assert "headset.monitor" in sound.gaps[0].detail
+    assert sound.gaps[0].reason == "the sound device is not available"
     assert Fragment not in kinds[kinds.index(Gap) : before]
     assert sound.gaps[-1].last > back - 1_000

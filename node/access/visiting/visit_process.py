@@ -50,7 +50,7 @@ with permanent_imports():
     from node.sharing.host.observer import ShareObserver
     from node.sharing.host.request import ShareRequest
     from node.sharing.host.share import share
-    from node.text.console import format_time, span
+    from node.text.console import span
     from node.virtual_desktops.application.command import application_name
     from node.virtual_desktops.application.runs import request_run
     from node.virtual_desktops.application.supervision import SoleApplication
@@ -59,6 +59,7 @@ with permanent_imports():
     from pipeline.child_channel import ChildChannel
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights
+    from pipeline.proofs.wording import RESCUE, RUNNING_SINCE, Published, Wording, public_part
     from pipeline.stores import NoSpaceError
 
 IDLE_WARNING_S: Final = 60
@@ -220,12 +221,11 @@ def _notices(home: Home, order: VisitOrder, rescue: str) -> list[str]:
     return [notice for notice in notices if notice]
 
 
-def _notes(order: VisitOrder) -> tuple[str, ...]:
+def _notes(order: VisitOrder) -> tuple[Wording | Published, ...]:
     signed_in = device_note(order.device.name, _FACTORS[order.device.factor])
     if order.since is None or order.device.desktop.application:
         return (signed_in,)
-    started = format_time(order.since)
-    return signed_in, f"this virtual desktop has run since {started}, and is recorded only during visits"
+    return signed_in, RUNNING_SINCE(order.since)
 
 
 def _application(order: VisitOrder) -> SoleApplication | None:
@@ -261,7 +261,7 @@ async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
         trio.SocketListener(trio.socket.from_stdlib_socket(listening)),
         order.secret,
         NodeId(bytes.fromhex(device.credential)) if device.factor is Factor.NODE_KEY else None,
-        _notes(order) + ((f"this is a rescue visit, because {rescue}",) if rescue else ()),
+        _notes(order) + ((public_part(f"{RESCUE}, because {rescue}", RESCUE),) if rescue else ()),
         is_virtual,
         order.gateway,
         application=_application(order),
@@ -282,7 +282,7 @@ async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
                 raise UnavailableError(str(error)) from NoSpaceError()
             nursery.cancel_scope.cancel()
     if not result.recording.complete:
-        raise UnavailableError(f"the recording has ended early: {result.recording.manifest.reason}")
+        raise UnavailableError(f"the recording has ended early: {result.recording.reason}")
     await channel.send(VisitSession(result.recording.session.hex()))
 
 

@@ -220,7 +220,11 @@ def add_device_options(parser: CommandParser) -> None:
     parser.set_defaults(keeps_root=True, installs_service=True)
     add_changeable_options(parser, is_new=True)
     parser.keep_abbreviations("--lasts", "--level", "--start")
-    parser.add_argument("--policy", metavar="FILE", help="apply this policy, as it is now, to every visit")
+    parser.add_argument(
+        "--policy",
+        metavar="FILE",
+        help="apply this policy, as it is now, to every visit; it is readable in every proof",
+    )
     parser.add_argument(
         "--desktop",
         choices=[choice.name.lower() for choice in DesktopChoice],

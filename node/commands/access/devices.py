@@ -349,7 +349,12 @@ def define_rename(parser: CommandParser) -> None:
     """Define `lucid-node access rename`."""
     parser.describe(logged(run_rename), examples=["lucid-node access rename laptop 'old laptop'"])
     _add_name(parser)
-    parser.add_argument("new_name", metavar="NEW", type=value_parsers.display_name, help="its new name")
+    parser.add_argument(
+        "new_name",
+        metavar="NEW",
+        type=value_parsers.display_name,
+        help="its new name, readable in every proof of later visits",
+    )
 
 
 def define_revoke(parser: CommandParser) -> None:

@@ -201,7 +201,12 @@ def define_add(parser: CommandParser) -> None:
         "The first device with a given --account requires root.",
         examples=["lucid-node access add tablet --totp", "lucid-node access add contractor --account bob --lasts 30d"],
     )
-    parser.add_argument("name", metavar="NAME", type=value_parsers.display_name, help="the device's name")
+    parser.add_argument(
+        "name",
+        metavar="NAME",
+        type=value_parsers.display_name,
+        help="the device's name, readable in every proof of its visits",
+    )
     add_device_options(parser)
 
 

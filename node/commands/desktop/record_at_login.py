@@ -70,7 +70,7 @@ def _record(request: RecordRequest, upkeep: LoginUpkeep, home: Home, console: Co
             with _LoginTerminal(home, quiet, login) as terminal:
                 result = trio.run(upkeep.beside, partial(record, home, secrets, request, observer=terminal))
                 if not result.complete:
-                    raise UnavailableError(f"session {result.session.hex()[:12]} ended early: {result.manifest.reason}")
+                    raise UnavailableError(f"session {result.session.hex()[:12]} ended early: {result.reason}")
                 terminal.finish(result, secrets)
     except at_login.AlreadyRecordedError as error:
         console.warn(str(error))

@@ -22,6 +22,7 @@ from node.text.console import Console, clock, format_count, size
 from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest
+from pipeline.proofs.wording import PAUSED_AT_TERMINAL
 
 
 class RecordTerminal(RecordObserver):
@@ -133,7 +134,7 @@ def _print_result(result: RecordResult, console: Console) -> None:
         )
     else:
         console.say(
-            f"Ended early: {manifest.reason}. The part sealed until then "
+            f"Ended early: {result.reason}. The part sealed until then "
             f"({format_count(manifest.chunk_count, 'chunk')}) "
             "can be verified."
         )
@@ -256,7 +257,7 @@ async def _handle_suspend(recorder: Recorder) -> None:
     with trio.open_signal_receiver(signal.SIGTSTP) as signals:
         async for _ in signals:
             was_paused = recorder.paused
-            recorder.pause("paused at the terminal")
+            recorder.pause(PAUSED_AT_TERMINAL)
             await recorder.wait_settled()
             await trio.sleep(0.5)  # let the journals write everything
             os.kill(os.getpid(), signal.SIGSTOP)

@@ -47,7 +47,11 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
-    reason = console.ask_reason("Why is it deleted?") if new and not (args.yes or args.reason) else args.reason
+    reason = (
+        console.ask_reason("Why is it deleted? Every proof will show this.")
+        if new and not (args.yes or args.reason)
+        else args.reason
+    )
     console.log_sessions(new)
     # Sessions that were deleted before are included, which finishes whatever was left of them.
     sessions = [plan["session"] for plan in plans]
@@ -188,7 +192,7 @@ def define_delete(parser: CommandParser) -> None:
         "--reason",
         metavar="TEXT",
         default="",
-        help="the reason, which is signed with the deletion (default: ask, unless --yes is given)",
+        help="the reason, which is signed and readable in every proof (default: ask, unless --yes is given)",
     )
     add_yes(parser)
     add_filters(parser)

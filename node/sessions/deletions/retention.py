@@ -23,6 +23,7 @@ from node.sessions.deletions.queries import DELETIONS, DUE
 from node.sessions.records import HOLDS, WRITTEN, Row, written_row
 from node.store import Delete, Put
 from pipeline.proofs.deletion import Cause
+from pipeline.proofs.wording import EXPIRED
 
 
 class RetentionResult(NamedTuple):
@@ -77,7 +78,7 @@ class Retention:
             result.coming.append(session)
         else:
             with suppress(CheckFailedError):  # a legal hold was set concurrently
-                await self._deletions.commit(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
+                await self._deletions.commit(session, Cause.RETENTION, str(EXPIRED(age)))
                 result.deleted.append(session)
 
     async def _end_time(self, session: SessionId) -> int | None:

@@ -35,6 +35,11 @@ class RecordResult:
         """False if the recording ended early, for the reason in the manifest. The sealed part can still be verified."""
         return self.manifest.complete
 
+    @property
+    def reason(self) -> str:
+        """Why the session ended, with the detail that the manifest leaves out."""
+        return self.manifest.reason if self.complete else self.stats.failure or self.manifest.reason
+
 
 class RecordObserver:
     """An observer that ignores everything. Override the methods that you need; they are listed in their order."""

@@ -35,7 +35,7 @@ from node.text.request_fields import check_type
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline import durable
-from pipeline.proofs.manifest import Manifest, Opening
+from pipeline.proofs.manifest import Manifest, Note, Opening
 from pipeline.proofs.policy import POLICY_FILE, Policy, policy_incidents, sign_policy
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.participants import remove_session_files
@@ -221,7 +221,7 @@ class _Recording:
             if source.policy is not None:
                 signed = sign_policy(source.policy, self.secrets.identity, opening.network)
                 durable.replace(folder / POLICY_FILE, signed)
-                recorder.notes += policy_incidents(signed, opening.started)
+                recorder.notes += map(Note, policy_incidents(signed, opening.started))
             async with trio.open_nursery() as nursery:
                 if source.can_pause:
                     nursery.start_soon(serve_pause_requests, recorder, folder)

@@ -9,7 +9,7 @@ events:
 
     start, end       the start and end of the session
     pause, resume    pauses
-    gap              a gap in a stream, from `t` to `until`, with its `reason`
+    gap              a gap in a stream, from `t` to `until`, with its `reason` and any private `detail`
     clock            the wall clock was set from `was` to `shows`
     rate             the frame rate is limited to `fps` for a `reason`, which is empty when the full rate returns
 
@@ -20,6 +20,7 @@ import os
 import stat
 import sys
 import uuid
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -38,8 +39,10 @@ from node.home.data_directory import sound_server
 from node.wallet.vault import Secrets
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.pauses import PauseController
-from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant, public_reason
+from pipeline.proofs import wording
+from pipeline.proofs.manifest import Chunk, GapNote, Manifest, Note, Opening, Participant, new_note, public_reason
 from pipeline.proofs.policy import Policy, policy_digest
+from pipeline.proofs.wording import Wording, public_part, wording_of
 from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
@@ -101,7 +104,7 @@ class DesktopOptions:
 class RecordingInput:
     """The input of a recording: a source for each stream, and its description for the opening."""
 
-    codec: str
+    codec: Wording
     sources: dict[Stream, Source | int]
     exact: bool = False
     """Whether the video stream is bytes without structure."""
@@ -126,11 +129,14 @@ class RecordingStats:
     """Bytes of the sealed chunks themselves."""
     chunks: int = 0
     gaps: int = 0
+    """The number of interruptions. One that leaves a gap in several streams counts once."""
     pictures: int = 0
     changed: Millis | None = None
     """The time of the last frame that differed from its predecessor."""
     missing: str = ""
     """The reason why no video is being captured at the moment."""
+    failure: str = ""
+    """The whole message of the failure that ended the session, of which the manifest has only the fixed wording."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -159,7 +165,7 @@ class Recorder:
         self._subscriptions = list[_Subscription]()
         self._segment_start: Fragment | None = None
         self._missing_changed = trio.Event()
-        self.breached = ""
+        self.breached: SourceLostError | None = None
         """The policy violation that ended the session, if any."""
         self.failure = ""
         """The public reason of the failure that ended the session, if any."""
@@ -168,10 +174,11 @@ class Recorder:
         self.participants = list[Participant]()
         """The participants for the manifest; more may be added until the session ends."""
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
-        self.notes: list[Incident] = []
+        self.notes: list[Note] = []
         """Informational incidents for the manifest, which do not mark the session as damaged."""
         self._append_audit_line: Callable[[bytes], None] = lambda _line: None
         """The function that appends a line to the audit trail."""
+        self._interruptions = deque[tuple[GapNote, set[Stream]]](maxlen=len(Stream))
         self._trail_released: trio.Event | None = None
         self._guest_input = AuditBuffer(self.now, WINDOW_MS)
 
@@ -215,7 +222,7 @@ class Recorder:
         """Whether the recording is paused and capture has stopped."""
         return self._breaks.is_quiet
 
-    def pause(self, reason: str = "paused by its owner") -> None:
+    def pause(self, reason: Wording = wording.PAUSED) -> None:
         """Stop capturing until `resume`. Each stream records the pause as a gap."""
         self._breaks.pause(reason)
         self._publish_state()
@@ -309,7 +316,7 @@ class Recorder:
             await changed.wait()
         self._missing(portal.interruption)
         if not self.stop.is_set():
-            self.notes.append(Incident(self.now(), False, portal.interruption))
+            self.notes.append(new_note(self.now(), public_part(portal.interruption, wording.SHARING_INTERRUPTED)))
             self.stop.set()
 
     async def _pause_portal(self, portal: "PortalSession") -> None:
@@ -320,22 +327,35 @@ class Recorder:
 
     def fail(self, error: Exception) -> None:
         """End the session because of a failure, so that guests are not told that the owner has ended it."""
+        self.figures.failure = self.figures.failure or str(error)
         if not self.stop.is_set():
             self.failure = public_reason(error)
             self.is_out_of_space = getattr(error, "errno", None) in FULL
             self.stop.set()
 
-    def breach(self, what: str) -> None:
+    def breach(self, reason: Wording, detail: str = "") -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""
         if not self.stop.is_set():
-            self.breached = what
-            self.log_event("breach", reason=what)
+            self.breached = SourceLostError(reason, detail)
+            self.log_event("breach", reason=str(self.breached))
             self.stop.set()
 
-    def _gap(self, gap: GapNote) -> None:
-        self.figures.gaps += 1
+    def _gap(self, gap: GapNote, detail: str) -> None:
+        self._count_gap(gap)
         fields = {"stream": gap.stream.name.lower(), "until": gap.last, "reason": gap.reason}
+        if detail not in {"", gap.reason}:
+            fields["detail"] = detail
         self._append_audit_line(line("gap", gap.first, **fields))
+
+    def _count_gap(self, gap: GapNote) -> None:
+        """Count a gap, unless another stream has one at the same time for the same first reason."""
+        for other, streams in self._interruptions:
+            overlaps = gap.first <= other.last and other.first <= gap.last
+            if overlaps and gap.stream not in streams and gap.reason.split("; ")[0] == other.reason.split("; ")[0]:
+                streams.add(gap.stream)
+                return
+        self._interruptions.append((gap, {gap.stream}))
+        self.figures.gaps += 1
 
     def _sealed(self, chunk: Chunk) -> None:
         figures = self.figures
@@ -346,12 +366,10 @@ class Recorder:
     def _clock_set(self, change: ClockSet) -> None:
         self._append_audit_line(line("clock", change.at, was=change.was, shows=change.shows))
         if len(self.notes) < NOTES_MAX:
-            seconds = (change.shows - change.was) / 1000
-            message = f"the wall clock was set {'forward' if seconds > 0 else 'back'} by {abs(seconds):.1f} s"
-            self.notes.append(Incident(change.at, False, f"{message}; the session's times go on from its opening"))
+            template = wording.CLOCK_FORWARD if change.shows > change.was else wording.CLOCK_BACK
+            self.notes.append(new_note(change.at, template(abs(change.shows - change.was))))
         elif len(self.notes) == NOTES_MAX:
-            message = "the wall clock was set again; only the audit trail lists this change and later ones"
-            self.notes.append(Incident(change.at, False, message))
+            self.notes.append(new_note(change.at, wording.CLOCK_AGAIN))
 
     # Sources
 
@@ -376,10 +394,11 @@ class Recorder:
             try:
                 await seeing(fps=options.fps, since=self.figures.started, view=view, patient=is_patient)
             except (CaptureLostError, NoDisplayError) as error:
-                raise SourceLostError(str(error)) from error
+                raise SourceLostError(wording_of(error, wording.NO_SCREEN), str(error)) from error
             is_empty = self.stop.is_set() and not self.seen.is_set()
             if self.portal is not None and self.portal.interruption and (self.portal.has_failed or is_empty):
-                raise SourceLostError(self.portal.interruption)
+                reason = public_part(self.portal.interruption, wording.SHARING_INTERRUPTED)
+                raise SourceLostError(reason, self.portal.interruption)
             is_patient = True
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._on_frame)}
@@ -390,7 +409,9 @@ class Recorder:
         if options.sound != "off":
             sources[Stream.SOUND] = await self._sound(options.sound, live=options.live)
             codec += f"; AAC of the {options.sound}"
-        return RecordingInput(codec, sources, can_pause=True, policy=options.policy, has_cut_points=True)
+        return RecordingInput(
+            public_part(codec, wording.H264), sources, can_pause=True, policy=options.policy, has_cut_points=True
+        )
 
     async def _resolve(self, display: str, view: CaptureView, options: DesktopOptions) -> CaptureView:
         """Check that a display can be captured, through the portal if there is no other way."""
@@ -441,7 +462,7 @@ class Recorder:
 
     def _set_missing(self, reason: str) -> None:
         if reason != self.figures.missing:
-            self.figures.missing = reason
+            self.figures.missing = str(reason)
             self._missing_changed.set()
             self._missing_changed = trio.Event()
 
@@ -522,7 +543,7 @@ class Recorder:
             lines.close()
         await emit(line("end", self.now()))
         if self.breached:
-            raise SourceLostError(self.breached)
+            raise self.breached
 
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
         """Record the guests' actions and signatures, but nothing about the display's keys, buttons and windows."""
@@ -543,7 +564,7 @@ class Recorder:
                 self._count_bytes(fragment)
                 await send.send(fragment)
         if self.breached:
-            raise SourceLostError(self.breached)
+            raise self.breached
 
     async def file(self, name: str) -> RecordingInput:
         """Return a file, or standard input for "-", as a recording input."""
@@ -559,11 +580,11 @@ class Recorder:
         if stat.S_ISREG(status.st_mode):
             if not status.st_size:
                 raise UnavailableError(f"{name} is empty: there is nothing to record")
-            return RecordingInput("bytes", {Stream.VIDEO: fd}, exact=True, total=status.st_size)
+            return RecordingInput(wording.BYTES, {Stream.VIDEO: fd}, exact=True, total=status.st_size)
         first = await trio.to_thread.run_sync(os.read, fd, READ_BYTES, abandon_on_cancel=True)
         if not first:
             raise UnavailableError(f"{name} is empty: there is nothing to record")
-        return RecordingInput("bytes", {Stream.VIDEO: partial(self._pipe, fd, first)}, exact=True)
+        return RecordingInput(wording.BYTES, {Stream.VIDEO: partial(self._pipe, fd, first)}, exact=True)
 
     async def _pipe(self, fd: int, data: bytes, send: trio.MemorySendChannel[Piece]) -> None:
         async with trio.open_nursery() as nursery:
@@ -604,8 +625,8 @@ def new_session_terms(
         started=started,
         policy=policy_digest(subject.policy, network) if subject.policy else bytes(32),
         streams=tuple(sorted(subject.sources)),
-        codec=subject.codec,
-        recorder=f"lucid-node {version('lucid-node')}",
+        codec=str(subject.codec),
+        recorder=str(public_part(f"lucid-node {version('lucid-node')}", wording.RECORDER)),
         device=_device(identity.public),
         chunk_low=bounds.low,
         chunk_high=bounds.high,

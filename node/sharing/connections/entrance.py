@@ -40,6 +40,7 @@ from node.sharing.protocol import (
 )
 from pipeline.proofs.manifest import Opening, Participant, consent
 from pipeline.proofs.policy import policy_digest
+from pipeline.proofs.wording import OTHER_POLICY
 
 HELLO_S: Final = 60.0
 GOODBYE_S: Final = 5.0
@@ -229,7 +230,7 @@ async def _consent(
     """Obtain the guest's signature on the recording notice. Raises GuestRefusedError."""
     of = desktop.opening
     if of.policy != (policy_digest(desktop.policy, of.network) if desktop.signed else bytes(32)):
-        desktop.breach("the policy at work is not the one that the session was opened under")
+        desktop.breach(OTHER_POLICY, "")
         raise GuestRefusedError(
             "this desktop's policy differs from the one that the session started with, so the session is ending"
         )

@@ -31,6 +31,7 @@ from node.tor.reachability import Reachability
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right, known_rights
+from pipeline.proofs.wording import OTHER_APPLICATION, Wording
 from pipeline.sources.x11.monitors import Monitor
 from pipeline.stream import Fragment
 
@@ -61,7 +62,7 @@ class SharedDesktop:
         participants: list[Participant],
         policy: Policy = UNRESTRICTED,
         signed: bytes = b"",
-        breach: Callable[[str], None] = lambda _what: None,
+        breach: Callable[[Wording, str], None] = lambda _reason, _detail: None,
         *,
         refusals: Mapping[Right, str] | None = None,
         resize: Callable[[int, int], None] | None = None,
@@ -234,7 +235,9 @@ class SharedDesktop:
 
     def _check_focused_application(self) -> None:
         if self.guests and self.policy.ends and self._front and not matches_any(self._front, self.policy.applications):
-            self.breach(f"{self._front} came to the front, which the session's policy does not allow")
+            self.breach(
+                OTHER_APPLICATION, f"{self._front} came to the front, which the session's policy does not allow"
+            )
 
     async def enforce_time_limits(self) -> None:
         """Disconnect guests when the policy no longer admits them, until cancelled."""

@@ -7,6 +7,7 @@ import trio
 
 from consensus.ids import NodeId
 from node.virtual_desktops.application.supervision import SoleApplication
+from pipeline.proofs.wording import Published, Wording
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +20,7 @@ class DeviceVisit:
     """The secret of the session's only link."""
     key: NodeId | None
     """The only key that may use the link, if the device has signed in with one."""
-    notes: tuple[str, ...]
+    notes: tuple[Wording | Published, ...]
     """The sentences about the device and its desktop for the manifest."""
     is_virtual: bool
     """Whether the display is the device's own, which follows its window's size and has no owner to show anything to."""

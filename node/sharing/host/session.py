@@ -52,9 +52,10 @@ from node.virtual_desktops.resizing import DisplayResizer
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
-from pipeline.proofs.manifest import Incident, Opening, Role
+from pipeline.proofs.manifest import Opening, Role, new_note
 from pipeline.proofs.policy import extract_policy
 from pipeline.proofs.rights import known_rights
+from pipeline.proofs.wording import ONE_APPLICATION
 from pipeline.sealing.participants import save_link_guests, save_notes, save_participants
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.x11.selection import window_id
@@ -295,7 +296,7 @@ class SharingHost:
             interruption = portal.interruption if portal and portal.ended.is_set() else ""
             device = self._context.device
             failure = device.no_space_ending if device and recorder.is_out_of_space else recorder.failure
-            reason = recorder.breached or interruption or takeover_reason(self._folder) or failure
+            reason = str(recorder.breached or "") or interruption or takeover_reason(self._folder) or failure
             await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
             await self._entrance.streams.drain()
 
@@ -322,12 +323,12 @@ class SharingHost:
         return text
 
     async def _store_notes(self) -> None:
-        """Name the device and the application in the manifest before anyone comes in, even if the recorder crashes."""
+        """Describe the device and the desktop in the manifest before anyone comes in, even if the recorder crashes."""
         device, application = self._context.device, self._context.display.application
         sentences = [*device.notes] if device else []
         if application:
-            sentences.append(application.note)
-        if notes := [Incident(self._opening.started, False, sentence) for sentence in sentences]:
+            sentences.append(ONE_APPLICATION)
+        if notes := [new_note(self._opening.started, sentence) for sentence in sentences]:
             await trio.to_thread.run_sync(save_notes, self._folder, notes)
             self._recorder.notes += notes
 

@@ -30,11 +30,6 @@ class SoleApplication:
     layout: str = ""
     """The desktop's keyboard layout, if that is fixed."""
 
-    @property
-    def note(self) -> str:
-        """The sentence for the manifest."""
-        return f"this desktop offered only the application “{self.name}”"
-
 
 class AttendedDesktop(Protocol):
     """The part of a shared desktop that decides when its application runs."""

@@ -14,15 +14,17 @@ export const isReceipt = ({ k }) => k === "seen" || k === "received"
 /** Returns whether someone has only tried to get in. Trails up to 0.3.0 do not record that. */
 export const stayedOutside = (guest) => Boolean(guest?.arrived) && !guest.visits.length
 
-/** Returns a manifest's gaps in order, each with its `streams`. One pause leaves a gap in each stream, so those are joined. */
+/** Returns a manifest's gaps in order, each with its `streams`. One pause leaves a gap in each stream, so those are joined. Only
+ * the first reason has to agree: a stream may add why it was slow to resume. */
 export function joinGaps(gaps) {
   const [joined, latest] = [[], new Map()]
   for (const { stream, first, last, reason } of [...gaps].sort((a, b) => Number(a.first) - Number(b.first))) {
-    const open = latest.get(reason)
+    const [cause] = reason.split("; ")
+    const open = latest.get(cause)
     if (open && first <= open.last && !open.streams.includes(stream)) Object.assign(open, { streams: [...open.streams, stream].sort(), last: last > open.last ? last : open.last })
     else {
       joined.push({ streams: [stream], first, last, reason })
-      latest.set(reason, joined.at(-1))
+      latest.set(cause, joined.at(-1))
     }
   }
   return joined

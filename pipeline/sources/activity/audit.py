@@ -35,6 +35,7 @@ from Xlib.protocol import rq
 
 from consensus.backoff import doubled
 from consensus.ids import Millis
+from pipeline.proofs.wording import DISPLAY_GONE, HELD_UP, X_SILENT, Wording
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, key_class
 from pipeline.sources.x11.covered_windows import RedactionRules
 from pipeline.sources.x11.display import NoDisplayError, open_display
@@ -110,7 +111,7 @@ async def audit(
     except NoDisplayError as error:
         if not patient:
             raise
-        hearing.lose(str(error))
+        hearing.lose(DISPLAY_GONE, detail=str(error))
     while not stop.is_set():
         if connections is None:
             connections = await _reconnect(display, stop, wait)
@@ -119,7 +120,7 @@ async def audit(
             continue
         reason = await _listen(connections, hearing, stop, titles=scope)
         if not stop.is_set():
-            hearing.lose(f"the X server of {display} has gone: {reason}")
+            hearing.lose(DISPLAY_GONE, detail=f"the X server of {display} has gone: {reason}")
         # Back off if the server exits again immediately, because every attempt leaves a gap.
         wait = wait if trio.current_time() - begun < RETRY_S[1] else RETRY_S[0]
         connections = None
@@ -172,7 +173,7 @@ class _AuditSender:
         self._now = now
         self.log = log
         self._started: Callable[[], None] | None = started
-        self._lost: tuple[Millis, str] | None = None
+        self._lost: tuple[Millis, Wording, str] | None = None
         self._beat = time.monotonic(), now()
         self._checked_at = time.monotonic()
 
@@ -191,10 +192,10 @@ class _AuditSender:
             self._started()
             self._started = None
 
-    def lose(self, reason: str, since: Millis | None = None) -> None:
+    def lose(self, reason: Wording, since: Millis | None = None, *, detail: str = "") -> None:
         """Start a gap in the audit trail. If one is already open, only its reason is replaced."""
         first = self._now() if since is None else since
-        self._lost = (self._lost[0] if self._lost else first), reason
+        self._lost = (self._lost[0] if self._lost else first), reason, detail
 
     async def check_server(self) -> None:
         """Start a gap if the X server has stalled, or send the open gap if it responds again."""
@@ -202,7 +203,7 @@ class _AuditSender:
         previous, self._checked_at = self._checked_at, time.monotonic()
         if self._checked_at - at > SILENT_S:
             was_held_up = self._checked_at - previous > SILENT_S
-            self.lose("the recorder itself was held up" if was_held_up else "the X server did not answer", when)
+            self.lose(HELD_UP if was_held_up else X_SILENT, when)
         elif self._lost:
             await self._send_gap(when)
 
@@ -220,9 +221,9 @@ class _AuditSender:
 
     async def _send_gap(self, last: Millis) -> None:
         assert self._lost is not None
-        first, reason = self._lost
+        first, reason, detail = self._lost
         self._lost = None
-        await self._send.send(Gap(first, max(first, last), reason))
+        await self._send.send(Gap(first, max(first, last), reason, detail))
 
 
 async def _reconnect(display: str, stop: trio.Event, wait: float) -> _Connections | None:

@@ -20,7 +20,7 @@ from pipeline.sources.zones import Zones, locate_zones
 from pipeline.video.tile_layer import Pixels
 
 NO_PICTURE: Final = (
-    "the desktop allowed screen sharing but sends no picture ({}): it may offer only GPU buffers (DMA-BUF), which "
+    "the desktop allowed screen sharing but sends no picture: {}; it may offer only GPU buffers (DMA-BUF), which "
     "Lucid cannot read, or run without the GPU that KDE Plasma needs for this; check that WirePlumber runs, or use an "
     "X11 session"
 )

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import trio
 
+from pipeline.proofs import wording
 from pipeline.session import cause
 from pipeline.sources.portal import consent, dialog
 from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
@@ -39,13 +40,13 @@ POLL_S: Final = 1.0
 RESTARTS: Final = 3
 """Consecutive failed attempts to start a new session after which the recording ends."""
 
-LOCKED: Final = "the screen is locked"
-STOPPED: Final = "screen sharing was stopped on the desktop"
-ASKING: Final = "the owner is being asked to allow screen sharing again"
-EXTENDING: Final = "screen sharing was interrupted to add keyboard, mouse or clipboard access"
-RELEASED: Final = "screen sharing was suspended for a pause"
-MOVED: Final = "a monitor has changed"
-CRASHED: Final = "the desktop portal exited unexpectedly"
+LOCKED: Final = wording.LOCKED
+STOPPED: Final = wording.SHARING_STOPPED
+ASKING: Final = wording.SHARING_ASKED
+EXTENDING: Final = wording.SHARING_EXTENDED
+RELEASED: Final = wording.SHARING_RELEASED
+MOVED: Final = wording.MONITOR_CHANGED
+CRASHED: Final = wording.PORTAL_CRASHED
 
 _SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
 
@@ -370,10 +371,10 @@ class PortalSession:
                 continue
             if not name:
                 return
-            if self._trouble != (reason := f"the monitor {name} is switched off or unplugged"):
+            if self._trouble != (reason := f"{wording.MONITOR_OFF}: {name}"):
                 self._trouble = reason
                 self._announce()
-                self._options.notify(f"{reason}: connect it to continue, or start again with another --monitor")
+                self._options.notify(f"{reason}; connect it to continue, or start again with another --monitor")
             await trio.sleep(POLL_S)
 
     def _on_declined(self) -> None:

@@ -18,7 +18,7 @@ from Xlib.display import Display
 from Xlib.protocol import event
 from Xlib.support import connect
 
-from consensus.errors import LucidError
+from pipeline.proofs.wording import WordedError
 
 COOKIE: Final = b"MIT-MAGIC-COOKIE-1"
 FAMILY_LOCAL: Final = 256
@@ -27,7 +27,7 @@ FAMILY_WILD: Final = 65535
 _LOCAL: Final = re.compile(r"(unix/?|localhost|127\.0\.0\.1|)(:[0-9]{1,5}(?:\.[0-9]{1,3})?)")
 
 
-class NoDisplayError(LucidError):
+class NoDisplayError(WordedError):
     """The X display is missing, refused the connection or did not start. The message gives the cause and a fix."""
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 from Xlib import X, error
 from Xlib.ext import damage, ge, randr, xfixes, xinput
 
+from pipeline.proofs.wording import DISPLAY_GONE, MONITOR_OFF, WINDOW_CLOSED, WINDOW_HIDDEN
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import monitors, select_monitor
@@ -35,6 +36,8 @@ PICK_HINT: Final = "give --window without a title, and pick the window in the de
 
 class NoXServerError(NoDisplayError):
     """The X server is currently unavailable. It may return."""
+
+    wording = DISPLAY_GONE
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,7 +243,9 @@ class Viewport:
         shape = self._drawn.get_geometry()
         window = 0 if self._window is None else int(self._window.id)
         if window and self._window.get_attributes().map_state != X.IsViewable:
-            raise NoDisplayError(f"the window “{self._part.window}” is hidden or minimised: bring it back")
+            raise NoDisplayError(
+                f"the window “{self._part.window}” is hidden or minimised: bring it back", wording=WINDOW_HIDDEN
+            )
         return self._check_size(Area(0, 0, shape.width, shape.height, window))
 
     def _check_size(self, area: Area) -> Area:
@@ -258,7 +263,7 @@ class Viewport:
         for monitor in known:
             if monitor.name == self._identity:
                 return self._check_size(Area(monitor.x, monitor.y, monitor.width, monitor.height))
-        raise NoDisplayError(f"the monitor {self._identity} is disconnected or switched off")
+        raise NoDisplayError(f"the monitor {self._identity} is disconnected or switched off", wording=MONITOR_OFF)
 
     def _chosen_window(self) -> Any:
         if not self._part.window:
@@ -274,7 +279,7 @@ class Viewport:
         return window
 
     def _closed(self) -> NoDisplayError:
-        return NoDisplayError(f"the window “{self._part.window}” was closed")
+        return NoDisplayError(f"the window “{self._part.window}” was closed", wording=WINDOW_CLOSED)
 
 
 @dataclass(frozen=True, slots=True)

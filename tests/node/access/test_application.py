@@ -135,5 +135,5 @@ async def test_application_runs_once_for_each_request_and_only_during_the_visit(
     assert (files / "runs").read_text() == "\n" * 3
     assert "sh has failed with exit status 7" in dict(alerts(home))["ApplicationFailed"]
     verdict = await verified(home, visitor.guest.session)
-    assert "this desktop offered only the application “sh”" in verdict
+    assert "this desktop offered only one application" in verdict
     assert secret not in verdict

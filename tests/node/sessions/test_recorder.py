@@ -11,8 +11,9 @@ import trio.testing
 from node.sessions.recording.recorder import NOTES_MAX, Recorder, RecordingInput
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.proofs.bundle import verify
+from pipeline.proofs.wording import BYTES, LOCKED, PAUSED
 from pipeline.stream import Fragment, Piece, Stream
-from tests.pipeline.sessions import STARTED, Disk, inline, terms
+from tests.pipeline.sessions import STARTED, Disk, gap, inline, script, terms
 
 
 async def test_wall_clock_change_is_noted_and_does_not_shift_session_time(
@@ -82,3 +83,14 @@ async def test_programs_are_not_logged_during_a_pause():
 
     await recorder._log_resources(watch)
     assert [json.loads(line).get("name") for line in lines] == ["before", None]
+
+
+async def test_pause_of_all_streams_counts_as_one_gap(autojump_clock: trio.testing.MockClock, tmp_path: Path) -> None:
+    recorder = Recorder()
+    sources = {
+        Stream.VIDEO: script(gap(f"{PAUSED}; {LOCKED}"), 5, gap(LOCKED), 5),
+        Stream.AUDIT: script(gap(PAUSED), 10),
+    }
+    with inline():
+        manifest = await recorder.record(terms(), Disk(tmp_path).storage, RecordingInput(BYTES, sources))
+    assert (len(manifest.gaps), recorder.figures.gaps) == (3, 2)

@@ -53,7 +53,7 @@ def apply_policy(stage: DesktopHarness, policy: Policy, *, named: Policy | None 
         stage.participants,
         policy,
         b"signed",
-        broken.append,
+        lambda reason, detail: broken.append(reason),
     )
     return broken
 
@@ -157,7 +157,7 @@ async def test_forbidden_application_ends_session_if_a_guest_is_present() -> Non
         await join_with_policy(guest, stage.desk.invite(1_000)[0], stage)
         assert not broken
         stage.desk.process_audit(focus("firefox") + focus("Chat"))
-        assert broken == ["Chat came to the front, which the session's policy does not allow"]
+        assert broken == ["another application came to the front, which the session's policy does not allow"]
         broken = apply_policy(stage, replace(UNRESTRICTED, applications=("firefox",)))  # this policy only covers it
         await join_with_policy(stage.connect(KEYS[1]), stage.desk.invite(1_000)[0], stage)
         stage.desk.process_audit(focus("Chat"))
