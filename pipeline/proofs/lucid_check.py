@@ -1024,7 +1024,8 @@ def describe_content(result: Result) -> Iterator[str]:
     """Yield what was proved about the content, and what is left to other tools."""
     bundle = result.bundle
     if bundle.is_excerpt:
-        yield f"Disclosed of {clock(max(bundle.manifest['ended'] - time_zero(bundle), 0))}; all else is WITHHELD:"
+        length = max(bundle.manifest["ended"] - time_zero(bundle), 0)
+        yield f"Disclosed of {clock(length)}; all else is WITHHELD or, at the end of a crashed session, not provable:"
         for stream in bundle.opening["streams"]:
             spans = ", ".join(f"{clock(start)} to {clock(end)}" for start, end in result.spans[stream])
             yield f"  {STREAMS[stream]}: {spans or 'nothing'}"

@@ -2,6 +2,7 @@
 
 import ast
 import base64
+import hashlib
 import importlib.util
 import io
 import json
@@ -25,6 +26,7 @@ BUNDLE = (VECTORS / "session_v1/bundle.tar").read_bytes()
 SESSION = json.loads((VECTORS / "session_v1/session.json").read_text())
 HANDOVER = json.loads((VECTORS / "handover_v1.json").read_text())
 EXCERPTS = json.loads((VECTORS / "excerpt_v1.json").read_text())
+EXHIBITS = VECTORS / "exhibit_v1"
 
 
 @pytest.fixture(scope="module")
@@ -179,3 +181,38 @@ def test_what_cannot_be_unpacked_is_not_checked(checker, run, tmp_path):
         code, output = run(content)
         assert (code, output[:11]) == (3, "NOT CHECKED")
     assert checker.main([str(tmp_path / "absent")]) == 3
+
+
+@pytest.mark.parametrize("name", ["session.zip", "excerpt.zip"])
+def test_an_exhibit_is_intact_with_its_passphrase(run, name):
+    exhibit = (EXHIBITS / name).read_bytes()
+    code, output = run(exhibit, (EXHIBITS / "passphrase").read_text())
+    assert code == 0
+    assert "Not checked: trail.txt and facts.html" in output
+    assert run(exhibit)[0] == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [
+        ("video.mp4", lambda content: flipped(content, 47)),
+        ("video.mp4", lambda content: flipped(content, 100)),
+        ("video.mp4", lambda content: flipped(content, -1)),
+        ("video.mp4", lambda content: content + b"\0"),
+        ("trail.jsonl", lambda content: flipped(content, 3)),
+        ("trail.jsonl", lambda content: content + b"{}\n"),
+        ("timestamps/1-head-0.tsr", lambda content: flipped(content, -1)),
+    ],
+)
+def test_a_changed_file_of_an_exhibit_is_not_valid_despite_new_checksums(checker, name, change):
+    with zipfile.ZipFile(EXHIBITS / "session.zip") as archive:
+        files = {member: archive.read(member) for member in archive.namelist()}
+    old_sum, new_sum = (hashlib.sha256(content).hexdigest().encode() for content in (files[name], change(files[name])))
+    files |= {name: change(files[name]), "SHA256SUMS": files["SHA256SUMS"].replace(old_sum, new_sum)}
+    changed = io.BytesIO()
+    with zipfile.ZipFile(changed, "w") as archive:
+        for member, content in files.items():
+            archive.writestr(member, content)
+    changed.seek(0)
+    with pytest.raises(checker.NotValidError, match=name):
+        checker.check_file(changed, (EXHIBITS / "passphrase").read_text, [io.BytesIO() for _ in checker.STREAMS])
