@@ -77,6 +77,9 @@ class ErrorId(StrEnum):
     EXCERPT_ALL_WITHHELD = auto()
     EXCERPT_TOO_SHORT = auto()
     EXCERPT_IMPOSSIBLE = auto()
+    EXCERPT_TIME_OUTSIDE = auto()
+    EXCERPT_TIME_NEEDS_DATE = auto()
+    EXCERPT_TIME_NEEDS_OFFSET = auto()
     # Recording and sharing
     MONITOR_NAME_MISSING = auto()
     WINDOW_NAME_MISSING = auto()

@@ -6,7 +6,7 @@ a cut is dated by the outermost fragment that shares its block. Times are in ms 
 
 import json
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from functools import cache
@@ -17,7 +17,7 @@ from pipeline.excerpts.container import chunk_offsets
 from pipeline.excerpts.disclosure import proving_tails
 from pipeline.excerpts.runs import fragment_times
 from pipeline.proofs.manifest import Chunk, Closer, Manifest, first_frame_time
-from pipeline.sealing.cut_points import BLOCK_BYTES, Edge, find_marks
+from pipeline.sealing.cut_points import BLOCK_BYTES, INTERVAL_MS, Edge, find_marks
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
 from pipeline.video.boxes import split_fragment
@@ -26,6 +26,8 @@ from pipeline.video.fmp4 import MalformedVideoError, boxes
 _SOUND_OVERLAP_MS: Final = 50
 """An AAC frame also encodes some of the sound on either side of it."""
 _UNDATED: Final = -1
+_KEYFRAME_WAIT_MS: Final = 120_000
+"""More than the time between the keyframes of a still screen."""
 
 
 class _Kind(IntEnum):
@@ -35,12 +37,23 @@ class _Kind(IntEnum):
     UNPROVED = 1
     START = 2
     EVENT = 3
+    """A time that an audit line refers to."""
+    ACTIVITY = 4
+    """The time of an audit line that a reader would miss, which is any but a receipt."""
 
 
 class _Point(NamedTuple):
     offset: int
     kind: _Kind
     at: int
+
+
+class LostEvents(NamedTuple):
+    """Audit events between two adjacent cut points."""
+
+    times: list[int]
+    period: tuple[int, int] | None
+    """The shortest period whose ranges contain them, or None if they lack a cut point on one side."""
 
 
 class StreamCuts:
@@ -98,6 +111,36 @@ class StreamCuts:
                 return start, end
         return None
 
+    def enclosing(self, since: int, until: int) -> tuple[int, int] | None:
+        """Return the nearest cut points around a period, if the adjacent chunks have them."""
+        for reach in (0, _KEYFRAME_WAIT_MS):
+            points = [*self._points(since - reach, until + reach)]
+            starts = [point.at for point in points if point.kind is _Kind.START and point.at <= since]
+            ends = [point.at for point in points if point.kind is _Kind.END and point.at >= until]
+            if starts and ends:
+                return max(starts), min(ends)
+        return None
+
+    def lost_events(self, since: int, until: int, kept: Sequence[tuple[int, int]]) -> Iterator[LostEvents]:
+        """Yield the audit events of a period that lie in none of the `kept` ranges of bytes."""
+        lost, needed, has_start = list[int](), list[int](), False
+        reach = INTERVAL_MS[Stream.AUDIT]
+        for offset, kind, at in self._points(since - reach, until + reach):
+            if kind is _Kind.START:
+                needed, has_start = [at], True
+            elif kind is _Kind.EVENT:
+                needed += [at, at + 1]
+                has_start &= at != _UNDATED
+            elif kind is _Kind.ACTIVITY:
+                if since <= at < until and not any(start <= offset < stop for start, stop in kept):
+                    lost.append(at)
+            elif lost:
+                is_cut = has_start and kind is _Kind.END
+                yield LostEvents(lost, (max(self._origin, min(needed)), max(at, *needed)) if is_cut else None)
+                lost = []
+        if lost:
+            yield LostEvents(lost, None)
+
     def _points(self, since: int, until: int) -> Iterator[_Point]:
         previous_end = 0
         for chunk in self._chunks:
@@ -140,15 +183,18 @@ class StreamCuts:
         end = 0
         for line in plain.splitlines(keepends=True):
             end += len(line)
+            offset = end - len(line.lstrip())
             try:
                 event = json.loads(line)
                 times = [event["t"], event["t"] + max(0, event.get("w", 0) - 1)]
-                if event["k"] in {"seen", "received"}:
+                if is_receipt := event["k"] in {"seen", "received"}:
                     times += [self._recording.opening.started + event[edge] for edge in ("first", "last")]
                 times = [min(max(at, self._origin), self._manifest.ended - 1) for at in times]
+                if not is_receipt:
+                    yield _Point(offset, _Kind.ACTIVITY, times[0])
             except (ValueError, KeyError, TypeError):
                 times = [_UNDATED]
-            yield from (_Point(end - len(line.lstrip()), _Kind.EVENT, at) for at in set(times))
+            yield from (_Point(offset, _Kind.EVENT, at) for at in set(times))
 
     def _fragment_edges(self, plain: bytes) -> Iterator[_Point]:
         edges = [0]

@@ -9,14 +9,14 @@ from consensus.encoding import MalformedError
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_reading import coverage_of
-from node.proofs.excerpt_selection import ExcerptSelection
-from node.sessions.export.coverage import ExcerptCoverage, Span, format_spans, subtract
+from node.proofs.excerpt_selection import ExcerptSelection, LocatedSelection, format_position
+from node.sessions.export.coverage import ExcerptCoverage, Span, format_spans, intersect, subtract
 from node.sessions.export.playback import Recording
-from node.text.console import clock
 from pipeline.excerpts.container import StreamRanges
 from pipeline.excerpts.content import Excerpt, preview_content
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest, Opening, first_frame_time
+from pipeline.sealing.cut_points import INTERVAL_MS
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
@@ -56,11 +56,31 @@ class RecordsShown:
 
 
 @dataclass(frozen=True, slots=True)
+class DroppedEvents:
+    """The events of one chosen span that rounding leaves out. Receipts are not counted."""
+
+    span: Span
+    count: int
+    times: tuple[Span, ...]
+    """From the first to the last of each series of them."""
+    suggestion: str | None
+    """A wider span to include, which keeps `regained` of them and covers nothing that the owner withholds."""
+    regained: int
+    added: tuple[Span, ...]
+    """The times that the suggestion adds to those that were chosen."""
+
+
+@dataclass(frozen=True, slots=True)
 class ExcerptPlan(ExcerptCoverage):
     """Exactly what an excerpt will disclose."""
 
     requested: tuple[Span, ...]
     """The chosen times, before rounding."""
+    zone: str | None
+    """The zone in which times of day were chosen, if any were."""
+    other_readings: tuple[str, ...]
+    """The spans that were taken for positions but would also fit as times of day, spelled as such."""
+    dropped_events: tuple[DroppedEvents, ...]
     records: RecordsShown
     limits: tuple[ExcerptLimit, ...]
     ranges: StreamRanges = field(repr=False)
@@ -73,8 +93,13 @@ class ExcerptPlan(ExcerptCoverage):
 
     def to_json(self) -> dict[str, object]:
         """Return the field `excerpt` of `export --json`."""
-        added = {"requested": self.requested, "records": asdict(self.records), "limits": [*map(str, self.limits)]}
-        return ExcerptCoverage.to_json(self) | added
+        return ExcerptCoverage.to_json(self) | {
+            "requested": self.requested,
+            "other_readings": self.other_readings,
+            "dropped_events": [*map(asdict, self.dropped_events)],
+            "records": asdict(self.records),
+            "limits": [*map(str, self.limits)],
+        }
 
 
 def plan_excerpt(recording: Recording, manifest: Manifest, selection: ExcerptSelection) -> ExcerptPlan:
@@ -92,7 +117,8 @@ def plan_excerpt(recording: Recording, manifest: Manifest, selection: ExcerptSel
 def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection) -> ExcerptPlan:
     opening = recording.opening
     origin = first_frame_time(opening, recording.chunks)
-    requested = selection.within(manifest.ended - origin)
+    located = selection.locate(origin, manifest.ended - origin)
+    requested = located.chosen
     cuts = {stream: StreamCuts(recording, manifest, stream) for stream in opening.streams}
     keys = SessionKeys(opening.network, opening.session, recording.secret)
     ranges = dict[Stream, tuple[tuple[int, int], ...]]()
@@ -102,31 +128,76 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
         ranges[stream] = tuple(sorted([*chosen, *subtract(cuts[stream].headers, chosen)]))
 
     def preview() -> Excerpt:
-        return preview_content(opening, manifest, recording.chunks, ranges, keys, recording.decrypt_chunk)
+        return preview_content(
+            opening, manifest, recording.chunks, ranges, keys, recording.decrypt_chunk, recording.heads
+        )
 
     add(Stream.VIDEO, requested)
     shown = preview().spans(Stream.VIDEO) if ranges[Stream.VIDEO] else ()
-    for span in selection.include or [(0, manifest.ended - origin)]:
-        wanted = subtract([span], subtract([span], requested))
+    for span in located.include:
+        wanted = intersect([span], requested)
         if wanted and subtract(wanted, shown) == wanted:
-            raise _too_short(cuts[Stream.VIDEO], wanted[0], origin)
+            raise _too_short(cuts[Stream.VIDEO], wanted[0], located.withhold, origin)
     # Sound and events stay within the picture's spans, so that what the timeline calls withheld is wholly withheld.
     if Stream.SOUND in cuts:
         add(Stream.SOUND, shown)
+    dropped: tuple[DroppedEvents, ...] = ()
     if cuts[Stream.VIDEO].is_padded:
         add(Stream.AUDIT, shown)
+        dropped = tuple(_dropped_events(cuts, ranges[Stream.AUDIT], located, origin))
     content = preview()
     coverage = coverage_of(content)
     return ExcerptPlan(
         length_ms=coverage.length_ms,
         disclosed=coverage.disclosed,
         not_proven=coverage.not_proven,
+        origin=origin,
+        withheld_by_stream=coverage.withheld_by_stream,
+        unprovable=coverage.unprovable,
         requested=requested,
+        zone=selection.zone,
+        other_readings=located.other_readings,
+        dropped_events=dropped,
         records=_records_shown(opening, manifest),
         limits=tuple(_limits(cuts, ranges)),
         ranges=ranges,
         content=content,
     )
+
+
+def _dropped_events(
+    cuts: Mapping[Stream, StreamCuts], kept: Sequence[tuple[int, int]], located: LocatedSelection, origin: int
+) -> Iterator[DroppedEvents]:
+    for span in located.chosen:
+        (start, end), regained, times = span, 0, list[int]()
+        for lost in cuts[Stream.AUDIT].lost_events(origin + span[0], origin + span[1], kept):
+            times += [at - origin for at in lost.times]
+            if lost.period and (pictured := cuts[Stream.VIDEO].enclosing(*lost.period)):
+                needed = _whole_seconds(pictured, origin)
+                if not intersect([needed], located.withhold):
+                    start, end, regained = min(start, needed[0]), max(end, needed[1]), regained + len(lost.times)
+        if times:
+            end = min(end, located.length_ms)
+            suggestion = f"{format_position(start)}-{format_position(end)}" if (start, end) != span else None
+            added = subtract([(start, end)], located.chosen)
+            yield DroppedEvents(span, len(times), _series(times), suggestion, regained if suggestion else 0, added)
+
+
+def _series(times: Sequence[int]) -> tuple[Span, ...]:
+    """Return spans of whole seconds around the times that follow each other closely."""
+    series = list[Span]()
+    for at in sorted(times):
+        start, end = _whole_seconds((at, at + 1), 0)
+        if series and start - series[-1][1] < INTERVAL_MS[Stream.AUDIT]:
+            start, _ = series.pop()
+        series.append((start, end))
+    return tuple(series)
+
+
+def _whole_seconds(period: tuple[int, int], origin: int) -> Span:
+    """Return the positions of a period, rounded outwards."""
+    start, end = period[0] - origin, period[1] - origin
+    return max(0, start - start % 1000), end + -end % 1000
 
 
 def _limits(cuts: Mapping[Stream, StreamCuts], ranges: StreamRanges) -> Iterator[ExcerptLimit]:
@@ -152,21 +223,24 @@ def _records_shown(opening: Opening, manifest: Manifest) -> RecordsShown:
     )
 
 
-def _too_short(video: StreamCuts, span: Span, origin: int) -> CommandError:
+def _too_short(video: StreamCuts, span: Span, withhold: Sequence[Span], origin: int) -> CommandError:
     nearest = video.nearest(origin + span[0], origin + span[1])
     if nearest is None:
         return _impossible(
             f"the picture near {format_spans([span])} has no cut point or no signed hash, "
             "as in the last 30 seconds before a crash"
         )
-    start, end = clock((nearest[0] - origin) // 1000), clock(-((origin - nearest[1]) // 1000))
-    return UsageError(
+    usable = _whole_seconds(nearest, origin)
+    start, end = map(format_position, usable)
+    message = (
         f"nothing is left of {format_spans([span])} after rounding inwards to the places where this recording can be "
-        f"cut: the nearest usable span is {start}-{end}",
-        ErrorId.EXCERPT_TOO_SHORT,
-        start=start,
-        end=end,
+        f"cut: the nearest usable span is {start}-{end}"
     )
+    values = {"start": start, "end": end}
+    if overlap := intersect([usable], withhold):
+        values["withheld"] = ", ".join("-".join(map(format_position, part)) for part in overlap)
+        message += f", but it would disclose {values['withheld']}, which you withhold"
+    return UsageError(message, ErrorId.EXCERPT_TOO_SHORT, **values)
 
 
 def _impossible(cause: str) -> UnavailableError:

@@ -30,7 +30,9 @@ def check_excerpt(
 def coverage_of(excerpt: Excerpt) -> ExcerptCoverage:
     """Return the times that an excerpt's bytes cover."""
     disclosed = {stream: excerpt.spans(stream) for stream in excerpt.opening.streams}
-    return ExcerptCoverage(excerpt.length_ms, disclosed, excerpt.not_proven)
+    withheld = {stream: subtract([(0, excerpt.provable_ms)], excerpt.complete_spans(stream)) for stream in disclosed}
+    unprovable = subtract([(0, excerpt.length_ms)], [(0, excerpt.provable_ms)])
+    return ExcerptCoverage(excerpt.length_ms, disclosed, excerpt.not_proven, excerpt.origin, withheld, unprovable)
 
 
 def excerpt_tracks(
@@ -59,7 +61,9 @@ def excerpt_chapters(excerpt: Excerpt, stream: Stream) -> list[tuple[int, str]]:
 def _interruptions(excerpt: Excerpt, stream: Stream) -> list[tuple[int, int, str]]:
     """Return the withheld times and the gaps between them, in ms from the opening, each with a title."""
     withheld = subtract([(0, excerpt.length_ms)], excerpt.spans(stream))
-    titled = [(span, f"WITHHELD: {format_spans([span])}") for span in withheld]
+    unprovable = subtract(withheld, [(0, excerpt.provable_ms)])
+    titled = [(span, f"WITHHELD: {format_spans([span])}") for span in subtract(withheld, unprovable)]
+    titled += [(span, f"NOT PROVABLE: {format_spans([span])}") for span in unprovable]
     for gap in excerpt.manifest.gaps:
         if gap.stream is stream:
             visible = subtract([(gap.first - excerpt.origin, gap.last - excerpt.origin)], withheld)

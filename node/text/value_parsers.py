@@ -375,7 +375,7 @@ def time_zone(text: str) -> str:
     return zone_name(text)
 
 
-def _tzinfo(zone: str) -> tzinfo | None:
+def zone_rules(zone: str) -> tzinfo | None:
     """Return the rules for a result of `time_zone`. `datetime` takes None for local time."""
     if zone in {"UTC", LOCAL_ZONE}:
         return UTC if zone == "UTC" else None
@@ -394,8 +394,8 @@ def period(text: str, now: datetime, zone: str = "UTC", *, strict: bool = True) 
     """
     first, dots, last = line(text).partition("..")
     try:
-        begin = _period(first.strip(), now, _tzinfo(zone), strict=strict)[0].timestamp()
-        end = _period((last if dots else first).strip(), now, _tzinfo(zone), strict=strict)[1].timestamp()
+        begin = _period(first.strip(), now, zone_rules(zone), strict=strict)[0].timestamp()
+        end = _period((last if dots else first).strip(), now, zone_rules(zone), strict=strict)[1].timestamp()
     except (OverflowError, ValueError):
         raise ArgumentTypeError(f"{text!r} is out of range: write a date between the years 1970 and 9998") from None
     if strict and end < begin:

@@ -11,10 +11,11 @@ from itertools import accumulate, chain, groupby
 from typing import Final
 
 from consensus.encoding import MalformedError
+from consensus.records import unpack
 from pipeline.excerpts.container import SealedExcerpt, StreamRanges, chunk_offsets, ranges_by_chunk
 from pipeline.excerpts.disclosure import check_disclosure, proving_tails
 from pipeline.excerpts.runs import DisclosedRun, fragment_span
-from pipeline.proofs.manifest import Chunk, Closer, Manifest, Opening, first_frame_time
+from pipeline.proofs.manifest import Chunk, Closer, Head, Manifest, Opening, Signed, first_frame_time
 from pipeline.sealing.cut_points import Edge, header_at, read_mark
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
@@ -27,6 +28,8 @@ CLOSED_LATER: Final = (
     "the recording's length, its gaps, where 0:00 lies, and that nothing is missing between its chunks: "
     "these were signed after the recorder had stopped"
 )
+_LAST_CUT_MS: Final = 15_000
+"""How far the picture's last cut point can lie before a head: their interval, and the wait for the next frame."""
 
 _Load = Callable[[Chunk], tuple[bytes, Mapping[int, bytes]]]
 """Returns a chunk's commitment key, and its disclosed ranges by their offsets in the chunk."""
@@ -51,7 +54,13 @@ class Excerpt:
     """The disclosed content of a session. It keeps one chunk for each stream in memory."""
 
     def __init__(
-        self, opening: Opening, manifest: Manifest, chunks: Sequence[Chunk], disclosed: Sequence[Chunk], load: _Load
+        self,
+        opening: Opening,
+        manifest: Manifest,
+        chunks: Sequence[Chunk],
+        heads: Sequence[Signed],
+        disclosed: Sequence[Chunk],
+        load: _Load,
     ) -> None:
         """Read each of the `disclosed` chunks once. Raises MalformedError unless they consist of valid runs."""
         self.opening = opening
@@ -59,6 +68,7 @@ class Excerpt:
         self.origin = first_frame_time(opening, chunks)
         """The time of position 0:00."""
         self.length_ms = max(0, manifest.ended - self.origin)
+        self._heads = heads
         self._offsets = chunk_offsets(chunks)
         self._load = {stream: lru_cache(1)(load) for stream in Stream}
         self._sections = {stream: list[_Section]() for stream in Stream}
@@ -75,6 +85,25 @@ class Excerpt:
         if self.manifest.closer is not Closer.EPHEMERAL:
             statements.append(CLOSED_LATER)
         return tuple(statements)
+
+    @property
+    def provable_ms(self) -> int:
+        """The position up to which an excerpt can reach: the recording's length, unless its recorder crashed."""
+        if self.manifest.closer is Closer.EPHEMERAL:
+            return self.length_ms
+        heads = (unpack(Head, signed.body) for signed in reversed(self._heads))
+        signed_at = next((head.at for head in heads if any(tail.stream is Stream.VIDEO for tail in head.tails)), None)
+        signed_ms = self.length_ms if signed_at is None else signed_at - self.origin
+        shown_ms = self.runs[Stream.VIDEO][-1].last
+        return min(self.length_ms, shown_ms if shown_ms >= signed_ms - _LAST_CUT_MS else signed_ms)
+
+    def complete_spans(self, stream: Stream) -> tuple[tuple[int, int], ...]:
+        """Return the times for which nothing of a stream is left out. An empty stream has nothing to leave out."""
+        if not any(chunk.plain for chunk in self._offsets if chunk.stream is stream):
+            return ((0, self.length_ms),)
+        sections = self._sections[stream]
+        earliest = 1 if sections and sections[0].run_offset else 0  # events can precede position 0:00
+        return tuple((max(earliest, first), last) for first, last in self.spans(stream))
 
     def spans(self, stream: Stream) -> tuple[tuple[int, int], ...]:
         """Return the start and end of each run of a stream, in ms from position 0:00."""
@@ -146,7 +175,8 @@ class Excerpt:
             last = self.opening.started + span[1]
         else:
             return None
-        last = self._sections[stream][-1].closes_at or last
+        if (closes_at := self._sections[stream][-1].closes_at) is not None:
+            last = closes_at
         if first is None or last is None:
             raise MalformedError("a run of the audit trail does not start and end at cut points")
         return DisclosedRun(max(0, first - self.origin), max(0, max(first, last) - self.origin), is_marked)
@@ -175,7 +205,7 @@ def open_excerpt(sealed: SealedExcerpt, secret: bytes) -> Excerpt:
             raise MalformedError(f"{chunk.name}: {error}") from None
         return disclosure.key, dict(disclosure.contents())
 
-    return Excerpt(records.opening, records.manifest, records.chunks, list(sealed.files), load)
+    return Excerpt(records.opening, records.manifest, records.chunks, records.heads, list(sealed.files), load)
 
 
 def preview_content(
@@ -185,6 +215,7 @@ def preview_content(
     ranges: StreamRanges,
     keys: SessionKeys,
     plaintext: Callable[[Chunk], bytes],
+    heads: Sequence[Signed] = (),
 ) -> Excerpt:
     """Return the content that an excerpt of these ranges would have, without proving it. Raises MalformedError."""
     divided = ranges_by_chunk(chunks, ranges)
@@ -194,4 +225,4 @@ def preview_content(
         contents = {part.start: plain[part.start : part.stop] for part in divided[chunk]}
         return keys.chunk(chunk.stream, chunk.index).commitment, contents
 
-    return Excerpt(opening, manifest, chunks, list(divided), load)
+    return Excerpt(opening, manifest, chunks, heads, list(divided), load)

@@ -3,22 +3,31 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from node.proofs.excerpt_clock import format_times_of_day
 from node.sessions.export.coverage import ExcerptCoverage, format_spans
-from node.text.console import Console, format_time
+from node.text.console import Console, format_count, format_time
 from pipeline.stream import Stream
 
 if TYPE_CHECKING:
-    from node.proofs.excerpt_plan import ExcerptPlan
+    from node.proofs.excerpt_plan import DroppedEvents, ExcerptPlan
 
 _NAMES: Final = {Stream.VIDEO: "picture", Stream.SOUND: "sound", Stream.AUDIT: "trail"}
 
 
-def print_coverage(coverage: ExcerptCoverage, console: Console) -> None:
+def print_coverage(coverage: ExcerptCoverage, console: Console, zone: str = "UTC") -> None:
     """Print the times that each stream covers, and those that are withheld."""
     for stream, name in _NAMES.items():
         if stream in coverage.disclosed:
             console.say(f"  {name:8} {format_spans(coverage.disclosed[stream])}")
-    console.say(f"  WITHHELD {format_spans(coverage.withheld)}")
+        if stream is Stream.VIDEO:
+            console.say(f"           {format_times_of_day(coverage.disclosed[stream], coverage.origin, zone)}")
+    withheld = {name: spans for stream, name in _NAMES.items() if (spans := coverage.withheld_by_stream.get(stream))}
+    for name, spans in withheld.items():
+        console.say(f"  WITHHELD {name} {format_spans(spans)}")
+    if not withheld:
+        console.say("  WITHHELD nothing")
+    if coverage.unprovable:
+        console.say(f"  not provable: {format_spans(coverage.unprovable)}, because the recorder stopped unexpectedly")
 
 
 def print_plan(plan: "ExcerptPlan", console: Console) -> None:
@@ -27,12 +36,28 @@ def print_plan(plan: "ExcerptPlan", console: Console) -> None:
 
     console.say(plan.headline)
     console.say(f"  chosen   {format_spans(plan.requested)}; cuts round inwards")
-    print_coverage(plan, console)
+    console.say(f"           {format_times_of_day(plan.requested, plan.origin, plan.zone or 'UTC')}")
+    print_coverage(plan, console, plan.zone or "UTC")
     console.say("The signed records still show, for the whole session:")
     for line in _describe_records(plan):
         console.say(f"  {line}")
     for limit in plan.limits:
         console.warn(LIMIT_TEXTS[limit])
+    for reading in plan.other_readings:
+        console.warn(f"Times without a zone are positions in the player. If you meant times of day, write '{reading}'.")
+    for dropped in plan.dropped_events:
+        console.warn(_describe_dropped(dropped))
+
+
+def _describe_dropped(dropped: "DroppedEvents") -> str:
+    events = format_count(dropped.count, "event")
+    loss = f"Rounding leaves out {events} of the chosen time, in {format_spans(dropped.times)}."
+    if dropped.suggestion is None:
+        return f"{loss} No wider span helps without covering withheld or unprovable time."
+    return (
+        f"{loss} To keep {dropped.regained} of {dropped.count}, add --include {dropped.suggestion}, "
+        f"which also discloses {format_spans(dropped.added)}."
+    )
 
 
 def _describe_records(plan: "ExcerptPlan") -> Iterator[str]:

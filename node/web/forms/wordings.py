@@ -91,6 +91,12 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
         "",
         _("The signed records of this session cannot prove this excerpt. You can export the whole recording."),
     ),
+    ErrorId.EXCERPT_TIME_OUTSIDE: ("", _("“{span}” lies outside the recording. Choose times within {recorded}.")),
+    ErrorId.EXCERPT_TIME_NEEDS_DATE: ("", _("“{span}” occurs on several days. Add the date, as in {recorded}.")),
+    ErrorId.EXCERPT_TIME_NEEDS_OFFSET: (
+        "",
+        _("The clocks changed near “{span}”. Write {before} as the zone of a time before that, and {after} after it."),
+    ),
     # Payouts
     ErrorId.TRON_ADDRESS_INVALID: ("to", _("This is not a TRON address. Copy it again.")),
     ErrorId.ADDRESS_CHECKSUM: ("to", _("This address contains a typo: its checksum is wrong. Copy it again.")),

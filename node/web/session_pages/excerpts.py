@@ -1,6 +1,7 @@
 """The preview and the download of an excerpt. No route here can fall back to the whole recording."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Annotated, Final
 from urllib.parse import quote, urlencode
 
@@ -11,19 +12,20 @@ from fastapi.responses import Response
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.proofs.bundles import prepare_bundle
+from node.proofs.excerpt_clock import ClockSpanError, format_times_of_day
 from node.proofs.excerpt_export import build_excerpt
 from node.proofs.excerpt_plan import LIMIT_TEXTS
-from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
-from node.sessions.export.coverage import Span, format_spans
+from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
+from node.sessions.export.coverage import format_spans
 from node.sessions.export.file_names import export_name
 from node.sessions.read_home import closed_session, open_for_reading
-from node.text.value_parsers import InvalidValueError
+from node.text.value_parsers import LOCAL_ZONE, InvalidValueError
 from node.wallet.passphrases import refuse_vault_passphrase
 from node.web.accounts import Scope
 from node.web.auth import OPERATOR, Form, may_be_remote, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
-from node.web.forms.refusals import field_error, refusals_of
+from node.web.forms.refusals import Refusal, field_error, invalid_field, refusals_of
 from node.web.forms.state import RefusedForm, refused_form
 from node.web.pages.i18n import translatable
 from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
@@ -40,17 +42,24 @@ from pipeline.proofs.fingerprint import fingerprint
 from pipeline.stream import Stream
 
 router: Final = APIRouter(dependencies=[*OPERATOR, needs(Scope.WATCH), needs(Scope.READ_PROOFS)])
+_HINTS: Final = {
+    "times_of_day": translatable("If you meant times of day, write “{times_of_day}”."),
+    "withheld": translatable("That span would disclose {withheld}, which you leave out."),
+}
+"""The sentence that follows an error if it has this value."""
 
 
 def _preview_page(request: Request, sent: Mapping[str, str]) -> str:
     return f"/sessions/{quote(request.path_params['session'], safe='')}/excerpt?{urlencode(marked_spans(sent))}"
 
 
-def _parse_spans(field: str, text: str) -> tuple[Span, ...]:
+def _parse_spans(field: str, text: str) -> tuple[ChosenSpan, ...]:
     spans = []
     for written in split_spans(text):
         try:
             spans.append(parse_span(written))
+        except ClockSpanError as error:
+            raise invalid_field(field, error) from None
         except InvalidValueError:
             complaint = translatable(
                 "“{span}” is not a span of a second or more. Write start and end, as in 10:00-12:00."
@@ -82,32 +91,42 @@ async def _preview(request: Request, session: str, fields: Mapping[str, str]) ->
 
 
 @router.get("/sessions/{session}/excerpt", dependencies=[LOGS_VIEWING])
-async def show_excerpt(request: Request, ask: DaemonClientDep, session: str, first: First = None) -> Response:
+async def show_excerpt(
+    request: Request, ask: DaemonClientDep, session: str, first: First = None, *, details: bool = False
+) -> Response:
     """Show what an excerpt will disclose, or else the form with the reason why its spans are refused."""
     marked = marked_spans(request.query_params)
     address = f"/sessions/{quote(session, safe='')}"
     try:
         preview = await _preview(request, session, marked)
     except UsageError as error:
-        refused = refused_form(request) or RefusedForm(f"{address}/excerpt", marked, refusals_of(error))
+        hints = [
+            Refusal(text, values=error.error_values) for name, text in _HINTS.items() if name in error.error_values
+        ]
+        refused = refused_form(request) or RefusedForm(f"{address}/excerpt", marked, (*refusals_of(error), *hints))
         return page(request, "excerpt.html", status=400, refused=refused, address=address, marked=marked, plan=None)
-    values = await ask.run_in_thread(_page_values, request, preview, first)
+    values = await ask.run_in_thread(_page_values, request, preview, TrailFilter(details=details), first)
     return page(request, "excerpt.html", values, address=address, marked=marked)
 
 
-def _page_values(home: Home, request: Request, preview: ExcerptPreview, first: int | None) -> dict[str, object]:
+def _page_values(
+    home: Home, request: Request, preview: ExcerptPreview, wanted: TrailFilter, first: int | None
+) -> dict[str, object]:
     opening = preview.recording.opening
     session = opening.session.hex()
-    everything = TrailFilter(details=True)
+    plan = preview.plan
     return {
         "named": titles_if_readable(request, [session]).get(session),
-        "plan": preview.plan,
+        "plan": plan,
         "digest": preview.digest,
-        "disclosed": {stream.name: spans for stream, spans in preview.plan.disclosed.items()},
+        "disclosed": {stream.name: spans for stream, spans in plan.disclosed.items()},
+        "withheld": {stream.name: spans for stream, spans in plan.withheld_by_stream.items()},
+        "shortfalls": {stream.name: seconds for stream, seconds in plan.shortfalls.items()},
+        "times_of_day": partial(format_times_of_day, origin=plan.origin, zone=plan.zone or LOCAL_ZONE),
         "period": preview.period,
         "size": (WIDTH, HEIGHT),
-        "listed": preview.trail.page(localizer_of(request), everything, first, 0),
-        "wanted": everything,
+        "listed": preview.trail.page(localizer_of(request), wanted, first, 0),
+        "wanted": wanted,
         "guest_numbers": preview.trail.guests,
         "warnings": bundle_warnings(home, session),
         "fingerprint": fingerprint(opening.identity),

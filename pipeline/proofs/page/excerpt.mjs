@@ -12,12 +12,14 @@ import { Cursor } from "./track.mjs"
 const NO_WITHHELD_PARTS = "what happened in the withheld parts"
 const NO_CUT_POINTS = "that the excerpt is decoded with the settings in force at the time: it does not start at a cut point"
 const CLOSED_LATER = "the recording's length, its gaps, where 0:00 lies, and that nothing is missing between its chunks: these were signed after the recorder had stopped"
+/** How far the picture's last cut point can lie before a head: their interval, and the wait for the next frame. */
+const LAST_CUT_MS = 15_000
 
 /** The disclosed content of a session. It keeps one chunk of each stream in memory. */
 export class Excerpt {
   /** For each stream, the `first` and `last` ms of each run, counted from `origin`, and whether it `isMarked`. */
   spans = STREAMS.map(() => [])
-  /** The remaining times, in the form of a manifest's gaps. */
+  /** The remaining times, in the form of a manifest's gaps. The last seconds before a crash are marked `isUnprovable`. */
   withheld = []
   /** For each stream, the parts of its runs that lie in one chunk. The player takes them for chunks. */
   #sections = []
@@ -30,13 +32,16 @@ export class Excerpt {
   static async prove(verdict, secret, progress = async () => {}) {
     const excerpt = new Excerpt(verdict, secret)
     const tails = tailsByChunk(verdict.heads)
+    const earliest = []
     for (const stream of STREAMS.keys()) {
       const runs = await excerpt.#proveRuns(stream, tails, progress)
       for (const run of runs) await excerpt.#addSpan(stream, run, run !== runs[0])
+      earliest[stream] = runs[0]?.offset ? 1 : 0 // events can precede position 0:00
       excerpt.#sections[stream] = runs.flatMap(({ sections }) => sections)
     }
     if (!excerpt.spans[VIDEO].length) throw new MalformedError("the excerpt has no picture")
-    for (const stream of verdict.opening.streams) excerpt.#addWithheld(stream)
+    const provable = excerpt.#provableLength(verdict.heads)
+    for (const stream of verdict.opening.streams) excerpt.#addWithheld(stream, earliest[stream], provable)
     return excerpt
   }
 
@@ -142,10 +147,23 @@ export class Excerpt {
     this.spans[stream].push(span)
   }
 
-  #addWithheld(stream) {
+  /** Returns the position up to which an excerpt can reach: the recording's length, unless its recorder crashed. */
+  #provableLength(heads) {
+    if (this.manifest.closer === EPHEMERAL) return this.length
+    const head = heads.map(({ body }) => unpack("Head", body)).findLast(({ tails }) => tails.some(({ stream }) => stream === VIDEO))
+    const [signed, shown] = [Number(head.at) - this.origin, this.spans[VIDEO].at(-1).last]
+    return Math.min(this.length, shown >= signed - LAST_CUT_MS ? shown : signed)
+  }
+
+  #addWithheld(stream, earliest, provable) {
+    if (!this.chunks.some((chunk) => chunk.stream === stream && chunk.plain)) return
+    const add = (first, last, isUnprovable) => {
+      if (first < last) this.withheld.push({ stream, first: this.origin + first, last: this.origin + last, isWithheld: true, isUnprovable, isFinal: last === this.length })
+    }
     let position = 0
-    for (const { first, last, isFinal } of [...this.spans[stream], { first: this.length, last: this.length, isFinal: true }]) {
-      if (position < first) this.withheld.push({ stream, first: this.origin + position, last: this.origin + first, isWithheld: true, isFinal })
+    for (const { first, last } of [...this.spans[stream], { first: this.length, last: this.length }]) {
+      add(position, Math.min(Math.max(earliest, first), provable), false)
+      add(Math.max(position, provable), first, true)
       position = Math.max(position, last)
     }
   }

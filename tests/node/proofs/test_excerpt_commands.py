@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -65,7 +66,11 @@ def test_excerpt_is_previewed_exported_and_outlives_its_session(made, home, type
 
     verify = ["--home", "none", "verify", "excerpt.html", *ACCEPT, "--require", "signer", "--require", "timestamped"]
     assert main([*verify, "--signer", made.opening.identity.hex(), "--timestamp-root", "root.pem"]) == 0
-    assert capsys.readouterr().out.startswith("Excerpt: 0:10 to 0:20, 0:30 to 1:00 of 1:00, unchanged.")
+    verdict = capsys.readouterr().out
+    assert re.match(
+        r"Excerpt: 0:10 to 0:20, 0:30 to 1:00 of 1:00 \(\d s less sound, \d+ s less audit trail\), unch", verdict
+    )
+    assert re.findall(r"WITHHELD (\w+) 0:00 to ", verdict) == ["picture", "sound", "trail"]
     assert (
         typed("extract", "excerpt.html", *ACCEPT, "--out", "a.mp4")[1]["excerpt"]["disclosed"] == preview["disclosed"]
     )
@@ -126,6 +131,16 @@ def test_exclude_withholds_and_only_a_dry_run_needs_no_file(made, home, typed, c
     assert not [*Path().glob("*.html")]
     assert main(["--home", str(home), *export, "--out", "part.html"]) == 0
     assert "Watch these spans before you send it" in capsys.readouterr().out
+
+
+def test_times_of_day_are_echoed_in_both_forms_and_dropped_events_are_named(made, home, capsys):
+    export = ["--home", str(home), *EXPORT, "--dry-run", "--include"]
+    assert main([*export, "22:13:35-22:14:05"]) == 2
+    assert "write '22:13:35-22:14:05 UTC'" in capsys.readouterr().err
+    assert main([*export, "23:13:35-23:14:05 Europe/Berlin"]) == 0
+    printed = capsys.readouterr()
+    assert "chosen   0:14 to 0:44; cuts round inwards\n           2023-11-14 23:13:35-23:14:05 UTC+01:00" in printed.out
+    assert re.search(r"Rounding leaves out \d+ events? .* add --include [\d:.-]+, which also discloses", printed.err)
 
 
 def test_recorded_file_has_no_excerpt(recorded, typed):

@@ -9,7 +9,9 @@ import pytest
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_plan import ExcerptLimit, plan_excerpt
-from node.proofs.excerpt_selection import ExcerptSelection, parse_span
+from node.proofs.excerpt_reading import coverage_of, excerpt_chapters
+from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
+from node.sessions.export.coverage import intersect
 from node.text.value_parsers import InvalidValueError
 from pipeline.excerpts.container import read_excerpt, write_excerpt
 from pipeline.excerpts.content import open_excerpt
@@ -17,7 +19,8 @@ from pipeline.proofs.handover_record import Recipient
 from pipeline.proofs.manifest import Closer
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
-from tests.node.proofs.long_recordings import FIRST_FRAME_MS, ORIGIN, markers, opened, record_desktop
+from tests.node.proofs.long_recordings import FIRST_FRAME_MS, ORIGIN, marker, markers, opened, record_desktop
+from tests.pipeline import excerpts
 from tests.pipeline.sessions import archived, keys, retold
 
 pytestmark = pytest.mark.component
@@ -155,9 +158,9 @@ def test_only_the_chunks_of_the_span_are_decrypted():
     recording = replace(opened(made), read=lambda chunk: read.add(chunk) or made.read(chunk))
     plan = plan_excerpt(recording, made.manifest, ExcerptSelection(((48_000, 72_000),)))
     assert any(not chunk.plain for chunk in made.chunks if chunk.stream is not Stream.AUDIT)  # it must not move 0:00
-    assert plan.headline == "Excerpt: 0:50 to 1:10 of 1:40"
+    assert plan.headline.startswith("Excerpt: 0:50 to 1:10 of 1:40")
     assert {chunk.index for chunk in read if chunk.stream is not Stream.AUDIT} == {2, 3}
-    assert all(chunk.last >= ORIGIN + 50_000 for chunk in read)
+    assert all(chunk.last >= ORIGIN + 38_000 for chunk in read)  # the trail's cut point before the span
 
 
 def test_events_that_refer_to_withheld_times_are_left_out():
@@ -170,6 +173,68 @@ def test_events_that_refer_to_withheld_times_are_left_out():
     readable = decrypted(made, planned(made, withhold=((0, 30_000),)))
     assert b"disclosed frames" in readable
     assert b"withheld" not in readable
+
+
+@cache
+def shared_desktop():
+    """Return a recording with a receipt every five seconds, and a chat line every seven."""
+    receipts = [
+        (at, line("seen", ORIGIN + at, first=FIRST_FRAME_MS + at - 5000, last=FIRST_FRAME_MS + at - 500))
+        for at in range(6_200, 1000 * SECONDS, 5000)
+    ]
+    chat = [(at, line("chat", ORIGIN + at, text=marker(Stream.AUDIT, at).decode())) for at in range(3, 149_000, 7000)]
+    return record_desktop(seconds=SECONDS, events=receipts + chat)
+
+
+def test_dropped_events_are_counted_and_the_suggested_span_keeps_them():
+    made, rng = shared_desktop(), random.Random(0)
+    recorded = markers(Stream.AUDIT, b"".join(opened(made).plain(Stream.AUDIT)))
+
+    def kept(plan, span):
+        return {at for at in markers(Stream.AUDIT, b"".join(plan.content.parts(Stream.AUDIT))) if is_within(at, [span])}
+
+    outcomes = set()
+    for _ in range(14):
+        start = rng.randrange(100_000)
+        include, withhold = ((start, start + 45_000),), random_spans(rng, rng.randrange(2), 12)
+        try:
+            plan = planned(made, include, withhold)
+        except UsageError:
+            continue
+        reported = {dropped.span: dropped for dropped in plan.dropped_events}
+        for span in plan.requested:
+            lost = {at for at in recorded if is_within(at, [span])} - kept(plan, span)
+            assert len(lost) == (reported[span].count if span in reported else 0)
+        for span, dropped in reported.items():
+            outcomes.add("all" if dropped.regained == dropped.count else "some" if dropped.regained else "none")
+            assert withhold or dropped.regained == dropped.count
+            if dropped.suggestion:
+                assert not intersect([parse_span(dropped.suggestion)], withhold)
+                wider = planned(made, (*include, parse_span(dropped.suggestion)), withhold)
+                assert len(kept(wider, span) - kept(plan, span)) >= dropped.regained
+                assert intersect(wider.requested, dropped.added) == dropped.added != ()
+    assert {"all", "some"} <= outcomes
+
+
+def test_suggestions_name_or_avoid_withheld_time():
+    (dropped,) = planned(shared_desktop(), withhold=((0, 35_000),)).dropped_events
+    assert (dropped.suggestion, dropped.added) == (None, ())
+    with pytest.raises(UsageError, match=r"span is 0:30-0:40, but it would disclose 0:31-0:33\.5, which you withhold"):
+        planned(shared_desktop(), ((35_000, 38_000),), ((31_000, 33_500),))
+
+
+@pytest.mark.parametrize(("stream", "name"), [(Stream.AUDIT, "audit trail"), (Stream.SOUND, "sound")])
+def test_headline_names_a_stream_that_was_removed_or_shortened(stream, name):
+    recorded = excerpts.session()
+    whole = {each: [(0, len(recorded.whole(each)))] for each in Stream}
+    for ranges, shortfall, withheld in (
+        (whole[stream], "", ()),
+        ([], f" (no {name})", ((0, 60_000),)),
+        ([(0, recorded.between(stream, 0, 40_000)[1])], f" (20 s less {name})", ((40_000, 60_000),)),
+    ):
+        coverage = coverage_of(excerpts.opened(recorded.export(whole | {stream: ranges})))
+        assert coverage.headline == f"Excerpt: 0:00 to 1:00 of 1:00{shortfall}"
+        assert (coverage.withheld, coverage.withheld_by_stream) == ((), dict.fromkeys(Stream, ()) | {stream: withheld})
 
 
 @pytest.mark.parametrize("cut_points", [True, False])
@@ -192,6 +257,10 @@ def test_unsigned_end_of_a_crashed_recording_is_left_out():
     crashed = without_closing_tails(made, made.chunks, closer=Closer.IDENTITY, complete=False, reason="it crashed")
     plan = planned(crashed)
     assert (plan.withheld, plan.limits) == (((20_000, 55_000),), (ExcerptLimit.UNPROVED,))
+    assert (plan.unprovable, plan.withheld_by_stream[Stream.VIDEO]) == (((20_000, 55_000),), ())
+    assert "NOT PROVABLE: 0:20 to 0:55" in dict(excerpt_chapters(plan.content, Stream.VIDEO)).values()
+    shorter = planned(crashed, ((0, 15_000),))
+    assert (shorter.unprovable, shorter.withheld_by_stream[Stream.VIDEO]) == (((29_300, 55_000),), ((10_000, 29_300),))
     assert plan.records.notes == ("it crashed",)
     assert leaks(crashed, plan, (), plan.withheld) == set()
     assert planned(crashed, ((0, 15_000),)).limits == ()
@@ -204,6 +273,15 @@ def test_unsigned_end_of_a_crashed_recording_is_left_out():
 )
 def test_spellings_of_a_span(text):
     assert parse_span(text) == (0, 90_000)
+
+
+def test_subtitle_commas_are_decimal_and_other_commas_separate():
+    text = "00:01:12,500-00:01:33,250, 00:02:00,000 --> 00:02:05,100,3:00-3:10,200s-300s;0:10-0:20,0-0:05"
+    assert [*map(parse_span, split_spans(text))] == [
+        *((72_500, 93_250), (120_000, 125_100), (180_000, 190_000)),
+        *((200_000, 300_000), (10_000, 20_000), (0, 5_000)),
+    ]
+    assert parse_span("1:12 bis Ende") == parse_span("1:12-end")
 
 
 @pytest.mark.parametrize("text", ["", "1:30", "10-12", "6.40-7.10", "2:00-1:00", "1:00-1:00.5", "1:00-", "1:70-2:00"])

@@ -19,8 +19,9 @@ from node.wallet.passphrases import unlock
 from node.wallet.vault import seal_vault
 from node.web.accounts import ROLES, Scope
 from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
+from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
-from tests.node.proofs.long_recordings import markers
+from tests.node.proofs.long_recordings import FIRST_FRAME_MS, ORIGIN, markers
 from tests.node.web.clients import PHRASE, signed_in
 from tests.node.web.served_recording import recorded
 
@@ -51,7 +52,9 @@ async def test_the_file_has_exactly_what_was_previewed(tmp_path: Path, monkeypat
     bundle = memoryview(files.read(files.namelist()[1]))
     _, excerpt = check_excerpt(bundle, "excerpt", Home(tmp_path), str(tmp_path / "phrase"))
     headline = "Excerpt: 0:30 to 1:00, 1:30 to 2:30 of 3:00"
-    assert (coverage_of(excerpt).headline, f"<h1>{headline}</h1>" in preview.text) == (headline, True)
+    assert coverage_of(excerpt).headline.startswith(f"{headline} (")
+    assert f"<h1>{coverage_of(excerpt).headline.replace('audit trail', 'activity')}</h1>" in preview.text
+    assert re.findall(r"<dt>Withheld (\w+)</dt>", preview.text) == ["video", "sound", "activity"]
     for stream, shown in ((Stream.VIDEO, video), (Stream.SOUND, video), (Stream.AUDIT, preview)):
         positions = markers(stream, shown.content)
         assert positions == markers(stream, b"".join(excerpt.parts(stream))) != set(), stream
@@ -60,6 +63,30 @@ async def test_the_file_has_exactly_what_was_previewed(tmp_path: Path, monkeypat
     assert [entry["action"] for entry in entries if "session" in entry["details"]] == ["watch", *["export excerpt"] * 2]
     assert "exported an excerpt of" in log
     assert "Disclosed: 0:30–1:00, 1:30–2:30" in log
+
+
+async def test_the_disclosed_activity_is_readable_and_has_only_what_is_in_the_file(tmp_path: Path) -> None:
+    guest = "ab" * 32
+    receipt = {"node": guest, "first": FIRST_FRAME_MS + 41_000, "last": FIRST_FRAME_MS + 42_000, "frames": 2}
+    events = [
+        (25_000, line("chat", ORIGIN + 25_000, node=guest, text="too early")),
+        (42_000, line("chat", ORIGIN + 42_000, node=guest, text="in time")),
+        (43_000, line("seen", ORIGIN + 43_000, **receipt)),
+    ]
+    async with recorded(tmp_path, seconds=70, events=events) as (client, accounts, session):
+        csrf = await signed_in(client, accounts)
+        await client.post("/names", data={"csrf": csrf, "node": guest, "name": "Private Name", "back": session})
+        assert "Private Name" in (await client.get(session)).text
+        preview = await client.get(f"{session}/excerpt", params={"include": "0:22-1:05"})
+
+        async def follow(label: str) -> str:
+            return (await client.get(unescape(re.search(f'href="([^"]*)">{label}', preview.text)[1]))).text
+
+        words = ("wrote: “in time”", "too early", "Private Name", "signed a receipt", "&#34;k&#34;")
+        assert [word in preview.text for word in words] == [True, False, False, False, False]
+        details = await follow("Show receipts")
+        assert [word in details for word in words] == [True, False, False, True, True]
+        assert "too early" in await follow("Preview with 0:00-1:")
 
 
 async def test_the_player_works_while_a_preview_is_planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,6 +124,10 @@ async def test_mistakes_and_missing_permissions_export_nothing(tmp_path: Path) -
             ("", "10:00-12:00", "which lasts 3:00"),
             ("1:00-2:00", "0:00-end", "leaves out everything"),
             ("0:35-0:38", "", "nearest usable span is 0:30-0:40"),
+            ("0:35-0:38", "0:31-0:33", "would disclose 0:31-0:33, which you leave out"),
+            ("22:14-22:15", "", "write “22:14-22:15 UTC”"),
+            ("14:05-14:10 UTC", "", "Choose times within 2023-11-14 22:13:20-22:16:20 UTC"),
+            ("14:05-14:10 CET", "", "is ambiguous"),
         ):
             spans = {"include": include, "withhold": withhold}
             shown = await client.get(address, params=spans)
