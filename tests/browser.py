@@ -29,6 +29,8 @@ START_S: Final = PATIENCE_S
 BY_ID: Final = "const $ = id => document.getElementById(id);"
 """A prefix for scripts that look up elements."""
 _CONTROL: Final = "\ue009"
+_FRAME: Final = "document.querySelector('lucid-page')?.shadowRoot?.querySelector('iframe')"
+"""Finds the frame in which the auditor's page shows everything."""
 _AIM: Final = """
 const find = () => [...document.querySelectorAll(selector)].find(one =>
   one.checkVisibility() && !one.disabled && (!label || one.innerText.trim().split("\\n")[0] === label))
@@ -129,6 +131,14 @@ def write_firefox_profile(folder: Path, settings: Mapping[str, object] | None = 
     (folder / "user.js").write_text("".join(lines))
 
 
+def _in_view(script: str) -> str:
+    """Make a script's global names those of the auditor's frame, if the page has one.
+
+    The frame is looked up for each script: ChromeDriver silently leaves a selected frame that is briefly missing.
+    """
+    return f"with ({_FRAME}?.contentWindow ?? Object.create(null)) {{{script}\n}}"
+
+
 class Browser:
     """A WebDriver session."""
 
@@ -214,10 +224,14 @@ class Browser:
 
     async def choose(self, field: str, *files: Path) -> None:
         """Select files in the input field with this CSS selector."""
+        if frame := await self.run_outside(f"return {_FRAME}"):
+            await self._ask("POST", f"{self._session}/frame", {"id": frame})
         element = await self._ask("POST", f"{self._session}/element", {"using": "css selector", "value": field})
         (name,) = element.values()
         text = "\n".join(map(str, files))
         await self._ask("POST", f"{self._session}/element/{name}/value", {"text": text})
+        if frame:
+            await self._ask("POST", f"{self._session}/frame", {"id": None})
 
     async def fill(self, form: str, /, **fields: str) -> None:
         """Click each named field of the form with this CSS selector and type over its text, or click a radio button."""
@@ -254,12 +268,12 @@ class Browser:
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         await self.devtools("Emulation.setDeviceMetricsOverride", **size)
 
-    async def devtools(self, command: str, **parameters: Any) -> None:
-        """Run a command of the DevTools protocol (Chromium only)."""
-        await self._ask("POST", f"{self._session}/goog/cdp/execute", {"cmd": command, "params": parameters})
+    async def devtools(self, command: str, **parameters: Any) -> Any:
+        """Run a command of the DevTools protocol and return its result (Chromium only)."""
+        return await self._ask("POST", f"{self._session}/goog/cdp/execute", {"cmd": command, "params": parameters})
 
     async def print(self) -> bytes:
-        """Print the page, and return it as PDF (Chromium only)."""
+        """Print the page, and return it as PDF."""
         return base64.b64decode(await self._ask("POST", f"{self._session}/print", {}))
 
     async def emulate(self, scheme: str, media: str = "screen") -> None:
@@ -271,7 +285,11 @@ class Browser:
         await self._ask("POST", f"{self._session}/actions", {"actions": sources})
 
     async def run(self, script: str) -> Any:
-        """Run a script in the page and return its result."""
+        """Run a script in the page, or in the frame of the auditor's page, and return its result."""
+        return await self.run_outside(_in_view(script))
+
+    async def run_outside(self, script: str) -> Any:
+        """Run a script in the top document and return its result."""
         return await self._ask("POST", f"{self._session}/execute/sync", {"script": script, "args": []})
 
     async def _ask(self, method: str, path: str, body: Any = None) -> Any:
@@ -327,13 +345,21 @@ class Firefox(Browser):
         await self._of_tab("browsingContext.reload", wait="complete")
 
     async def choose(self, field: str, *files: Path) -> None:
-        nodes = await self._of_tab("browsingContext.locateNodes", locator={"type": "css", "value": field})
-        await self._of_tab("input.setFiles", element=nodes["nodes"][0], files=[str(file) for file in files])
+        view = f"{_FRAME}?.contentWindow ?? window"
+        said = await self._tell("script.evaluate", expression=view, target={"context": self._tab}, awaitPromise=False)
+        context = said["result"]["value"]["context"]
+        nodes = await self._tell(
+            "browsingContext.locateNodes", context=context, locator={"type": "css", "value": field}
+        )
+        await self._tell("input.setFiles", context=context, element=nodes["nodes"][0], files=list(map(str, files)))
+
+    async def print(self) -> bytes:
+        return base64.b64decode((await self._of_tab("browsingContext.print"))["data"])
 
     async def picture(self) -> bytes:
         return base64.b64decode((await self._of_tab("browsingContext.captureScreenshot"))["data"])
 
-    async def run(self, script: str) -> Any:
+    async def run_outside(self, script: str) -> Any:
         answer = f"(async () => {{{script}\n}})().then(found => JSON.stringify(found ?? null))"
         said = await self._tell(
             "script.evaluate", expression=answer, target={"context": self._tab}, awaitPromise=True, userActivation=True
@@ -369,7 +395,7 @@ def _webkit() -> tuple[list[str], dict[str, Any]]:
 
 def _chromium(downloads: Path, *, has_toolbar: bool) -> tuple[list[str], dict[str, Any]]:
     options = {
-        "prefs": {"download.default_directory": str(downloads)},
+        "prefs": {"download.default_directory": str(downloads), "savefile.default_directory": str(downloads)},
         "args": [
             "--no-sandbox",
             "--disable-gpu",

@@ -6,6 +6,7 @@ import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -86,12 +87,14 @@ class Window:
 
 
 @asynccontextmanager
-async def windowed(kind: str, settings: Mapping[str, object] | None = None) -> AsyncIterator[Window]:
-    """Start one of BROWSERS on a display of its own. `settings` are preferences for Firefox."""
+async def windowed(
+    kind: str, settings: Mapping[str, object] | None = None, downloads: Path = Path()
+) -> AsyncIterator[Window]:
+    """Start one of BROWSERS on a display of its own. `settings` are for Firefox, and `downloads` for Chromium."""
     async with (
         virtual_display(1400, 1000) as display,
         window_manager(display),
-        firefox(display, settings) if kind == "firefox" else driven(kind, display) as page,
+        firefox(display, settings) if kind == "firefox" else driven(kind, display, downloads) as page,
     ):
         set_key_repeat(display, is_on=False)
         yield Window(page, display)

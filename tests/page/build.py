@@ -60,6 +60,7 @@ def build_page() -> str:
     command = [
         *(NODE, LIBRARIES / "esbuild" / "bin" / "esbuild", SOURCES / "page.mjs"),
         *("--bundle", "--minify", "--format=iife", "--target=es2022", "--charset=utf8", "--legal-comments=eof"),
+        "--loader:.html=text",
         f"--define:RECORDS={json.dumps(records)}",
         f"--define:TIMESTAMP_ROOTS={json.dumps((SOURCES.parent / 'timestamp_roots.pem').read_text())}",
     ]
@@ -67,8 +68,8 @@ def build_page() -> str:
     made += "".join(f"/*! {name}\n{(LIBRARIES / name / 'LICENSE').read_text()}*/\n" for name in UNMARKED)
     made = re.sub(r" \(https://[^)]*\)", "", made)  # strip the URLs from the libraries' licence notices
     style = (SOURCES / "page.css").read_text()
-    if "</" in style or "</script" in made:
-        raise ValueError("a style or a script that would end its own element")
+    if "</" in style or re.search("</?script|<!--", made):
+        raise ValueError("a style or a script that would move the end of its own element")
     page = (SOURCES / "page.html").read_text()
     for name, text in {"style": style, "script": made}.items():
         page = page.replace(f"{{{name}-hash}}", b64encode(sha256(text.encode()).digest()).decode())

@@ -1,4 +1,4 @@
-"""The auditor's page (pipeline/proofs/page), with a bundle inside it or beside it."""
+"""The auditor's page (pipeline/proofs/page), empty or with a bundle inside it or beside it."""
 
 import html
 import time
@@ -22,6 +22,11 @@ _REMARKS_MARK: Final = b'<template id="remarks">'
 def fits_in_page(bundle_bytes: int) -> bool:
     """Return whether a bundle of this size can be embedded."""
     return bundle_bytes <= EMBEDDED_BYTES_MAX
+
+
+def empty_page() -> bytes:
+    """Return the page without a session. It opens any proof that the auditor chooses."""
+    return PAGE.read_bytes()
 
 
 def page_with(parts: Iterable[bytes], remarks: Remarks | None = None) -> bytes:
@@ -75,7 +80,7 @@ def stream_zip(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[bytes]:
 
 def _page(remarks: Remarks | None) -> bytes:
     encoded = b"" if remarks is None else b64encode(remarks.encode())
-    return PAGE.read_bytes().replace(_REMARKS_MARK, _REMARKS_MARK + encoded, 1)
+    return empty_page().replace(_REMARKS_MARK, _REMARKS_MARK + encoded, 1)
 
 
 class _Sink:

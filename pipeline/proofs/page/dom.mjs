@@ -8,6 +8,9 @@ const TIME_OF_DAY = new Intl.DateTimeFormat(LOCALE, { timeStyle: "long" })
 
 export const byId = (id) => document.getElementById(id)
 
+/** Returns the text of the file's part `carried`, `beside` or `remarks`. They are in a script element because Chromium saves templates empty. */
+export const enclosedText = (part) => new RegExp(`<template id="${part}">([^<]*)`).exec(parent.document.getElementById("enclosed").text)?.[1] ?? ""
+
 /** Lets the browser repaint and handle input. */
 export const nextTask = () => new Promise((resolve) => setTimeout(resolve))
 

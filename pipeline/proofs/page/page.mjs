@@ -3,11 +3,12 @@ import { checkChain } from "./anchors.mjs"
 import { bytesOf } from "./archive.mjs"
 import { unreadVerdict, verdictToJson, verifyBundle } from "./bundle.mjs"
 import { decode, hex, MalformedError } from "./cbor.mjs"
-import { unlock } from "./decryption.mjs"
-import { byId, formatSize, nextTask } from "./dom.mjs"
+import { Recording, unlock } from "./decryption.mjs"
+import { byId, createElement, enclosedText, formatSize, nextTask } from "./dom.mjs"
 import { Excerpt } from "./excerpt.mjs"
 import { declaredByExcerpt, readExcerpt } from "./excerpt_file.mjs"
 import { fingerprint, parseSigner } from "./fingerprint.mjs"
+import { followLinksInFrame, isOutside, openFrame } from "./frame.mjs"
 import { FILE_BYTES_MAX, isNetworkFile, isVoterList, readNetwork, readVoterList } from "./network.mjs"
 import { decodeEmbedded, kindOf, unpackBundle } from "./packaging.mjs"
 import { unpack } from "./records.mjs"
@@ -16,7 +17,7 @@ import { bundleReport, visitReport } from "./report.mjs"
 import { readRootFile } from "./rfc3161.mjs"
 import { verify } from "./signing.mjs"
 import { LANGUAGE, label, PACKAGING_REASONS } from "./texts.mjs"
-import { isVisitFile, verifyVisit } from "./visit.mjs"
+import { hasStatement, isVisitFile, verifyVisit } from "./visit.mjs"
 import { isPlayable, offerToWatch, stopWatching } from "./watching.mjs"
 
 /** Verifies the result of `unpackBundle` with `verifyBundle` or `readExcerpt`, which gets the other arguments. */
@@ -25,12 +26,13 @@ async function verifyUnpacked(verifier, { data, failure, members }, ...rest) {
   return { ...(await verifier(data, ...rest)), members }
 }
 
-async function verifyExcerpt(file, passphrase) {
-  const verdict = await verifyUnpacked(readExcerpt, await unpackBundle(file))
+/** Returns the verdict on a valid file, and the secret that the passphrase opens. Throws otherwise. */
+async function verifyAndUnlock(verifier, file, passphrase) {
+  const verdict = await verifyUnpacked(verifier, await unpackBundle(file))
   if (verdict.faults.length) throw new MalformedError(verdict.faults[0].reason)
   const secret = await unlock(verdict, new TextDecoder().decode(passphrase))
   if (!secret) throw new MalformedError("the passphrase is wrong")
-  return (await Excerpt.prove(verdict, secret)).summary()
+  return [verdict, secret]
 }
 
 /** The interface for scripts, such as those run by Node.js. */
@@ -39,7 +41,9 @@ globalThis.lucid = {
   verify: async (bundle, network = null, roots = new Uint8Array(), voters = undefined) =>
     verdictToJson(await verifyUnpacked(verifyBundle, await unpackBundle(bundle), network?.length ? readNetwork(network) : null, undefined, readRootFile(roots), voters && (await readVoterList(new Blob([voters]))))),
   /** Verifies an excerpt (a Blob), which `verify` refuses, with its passphrase (UTF-8). Returns what it proves, or throws. */
-  verifyExcerpt,
+  verifyExcerpt: async (...given) => (await Excerpt.prove(...(await verifyAndUnlock(readExcerpt, ...given)))).summary(),
+  /** Verifies and decrypts a playable bundle (a Blob) with its passphrase (UTF-8). Returns each stream's BLAKE3, or throws. */
+  verifyPlayable: async (...given) => new Recording(...(await verifyAndUnlock(verifyBundle, ...given))).digests(),
   /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
   verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
@@ -132,6 +136,7 @@ async function acceptFiles(chosen) {
     const isVisit = !current.layers.length && (await isVisitFile(current.data))
     const verifier = (await declaredByExcerpt(current.data)) ? readExcerpt : verifyBundle
     const verdict = isVisit ? await verifyVisit(current.data, progress) : await verifyUnpacked(verifier, current, networkSpec, progress, suppliedRoots, trustedVoters)
+    if (isVisit && !verdict.valid) verdict.isOrdinaryVideo = !(await hasStatement(current.data, progress))
     if (latest === request) conclude(verdict)
   } catch (error) {
     if (latest !== request) return
@@ -181,7 +186,7 @@ function openEmbedded(carried) {
   acceptFiles([file])
 }
 
-/** A printed report cannot be unfolded, so it contains everything. */
+/** A printed report cannot be unfolded, so it contains everything. This is for a browser that prints the frame alone. */
 function unfoldForPrinting() {
   let closed = []
   addEventListener("beforeprint", () => {
@@ -192,7 +197,6 @@ function unfoldForPrinting() {
 }
 
 function init() {
-  byId("stalled").remove()
   document.documentElement.lang = LANGUAGE
   document.title = `Lucid: ${label("title")}`
   for (const one of document.querySelectorAll("[data-text]")) one.textContent = label(one.dataset.text)
@@ -206,9 +210,11 @@ function init() {
       if (kind === "drop" && event.dataTransfer.files.length) acceptFiles([...event.dataTransfer.files])
     })
   unfoldForPrinting()
-  const [carried, beside] = ["carried", "beside"].map((id) => byId(id).content.textContent)
+  followLinksInFrame()
+  const carried = enclosedText("carried")
+  const beside = createElement("textarea", "", { innerHTML: enclosedText("beside") }).value // it only decodes the entities
   if (carried) openEmbedded(carried)
   else if (beside) showChooser(label("chooseBeside", beside), label("dropBeside"))
 }
 
-if (globalThis.document) init()
+if (globalThis.document) isOutside() ? openFrame() : init()

@@ -5,7 +5,7 @@ import { SharpVideo } from "../../../node/sharing/page/src/web/sharp-video.ts"
 import { SOUND, VIDEO } from "./archive.mjs"
 import { DamagedChunkError } from "./decryption.mjs"
 import { byId, createElement, formatClock, formatTimeOfDay } from "./dom.mjs"
-import { describeWithheld } from "./excerpt_report.mjs"
+import { describeOmission } from "./excerpt_report.mjs"
 import { CodecError, Feed } from "./feed.mjs"
 import { describeGap } from "./sentences.mjs"
 import { label } from "./texts.mjs"
@@ -179,7 +179,7 @@ export class Player {
     byId("gap").hidden = !gap
     if (!gap) return
     const { isWithheld, isFinal } = gap
-    byId("gap").firstElementChild.textContent = isWithheld ? label("withheld", describeWithheld(gap, this.origin)) : describeGap(gap)
+    byId("gap").firstElementChild.textContent = isWithheld ? describeOmission([gap], this.origin) : describeGap(gap)
     byId("skip").textContent = label(isFinal ? "backToExcerpt" : isWithheld ? "skipWithheld" : "skip")
     if (isFinal && this.recording.spans[SOUND].every((span) => this.origin + span.last <= this.zero + this.position)) this.video.pause()
   }
@@ -199,7 +199,7 @@ export class Player {
     byId("moment").textContent = formatTimeOfDay(this.zero + position)
     this.#showGap(this.#currentGap())
     const now = this.zero + position
-    const lacking = this.recording.withheld.filter(({ stream, first, last }) => stream !== VIDEO && first <= now && now < last)
+    const lacking = this.recording.withheld.filter(({ stream, first, last, isUnprovable }) => stream !== VIDEO && !isUnprovable && first <= now && now < last)
     byId("legend").textContent = this.recording.withheld.length ? [label("legend"), ...lacking.map(({ stream }) => label("withheldHere")[stream])].join(" ") : ""
     const isSearching = feed.wanted > track.latest && !track.isIndexed
     byId("searching").hidden = !isSearching

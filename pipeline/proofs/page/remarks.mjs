@@ -1,7 +1,7 @@
 // Shows the owner's label and bookmarks. Nobody signed them, so they stay outside the report and cannot change it.
 // See "Remarks" in docs/internals/formats.md.
 import { same } from "./cbor.mjs"
-import { byId, createElement, formatClock, plainText } from "./dom.mjs"
+import { byId, createElement, enclosedText, formatClock, plainText } from "./dom.mjs"
 import { label } from "./texts.mjs"
 
 const [PLAIN, ENCRYPTED] = [0, 1]
@@ -17,7 +17,7 @@ function row([sinceFirstFrame, text], player) {
 
 /** Returns the elements for the remarks in this page, or none if they are about another session. Throws for damage. */
 function render(session, recording, player) {
-  const bytes = Uint8Array.from(atob(byId("remarks").content.textContent), (letter) => letter.charCodeAt(0))
+  const bytes = Uint8Array.from(atob(enclosedText("remarks")), (letter) => letter.charCodeAt(0))
   if (!same(bytes.subarray(1, BODY_AT), session)) return []
   if (bytes[0] === ENCRYPTED && !recording) return [createElement("p", label("remarksLocked"))]
   if (bytes[0] !== ENCRYPTED && bytes[0] !== PLAIN) throw new RangeError("an unknown kind of remarks")

@@ -184,7 +184,8 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
     const { problem, detail } = file.failure
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
-  if (!found.valid) return brief("bad", "damaged", paragraph(label(verdict.isNotBundle ? "notBundle" : "damagedWhy")), ...source(file), ...faultList(found.faults))
+  if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file), ...faultList(found.faults))
+  if (!found.valid) return brief("bad", "damaged", paragraph(label("damagedWhy")), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
   numberGuests(everyone)
@@ -203,7 +204,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
   return {
     match,
     tone: isMisdated ? "bad" : isTrusted && isOpen ? "open" : tone,
-    opening: [createElement("h2", headline), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
+    opening: [createElement("h2", headline), paragraph(summary.join(" "), "summary"), ...(file.isInExhibit ? list([["open", label("inExhibit")]]) : []), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
     rest: [
       when(verdict, found, hasNetwork, excerpt),
       isExcerpt ? whoWasPresentInExcerpt(verdict, found, trail, everyone) : whoWasPresent(verdict, found, trail, everyone),
@@ -230,6 +231,7 @@ function chat(lines) {
 
 /** Returns the report on a visit file, in the same parts as `bundleReport`. */
 export function visitReport(file, found, { expected }) {
+  if (found.isOrdinaryVideo) return { tone: "open", opening: [createElement("h2", label("noProof")), paragraph(label("ordinaryVideo")), paragraph(file.name, "dim")], rest: null }
   if (!found.valid) return { tone: "bad", opening: [createElement("h2", label("damaged")), paragraph(label("visitDamaged")), ...source(file), ...faultList(found.faults)], rest: null }
   const [tone, heading, why, match] = judge(found.signer, expected)
   const everyone = [...new Set([found.guest, ...found.chat.map(({ from }) => from).filter((from) => from !== "owner")])]

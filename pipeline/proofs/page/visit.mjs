@@ -12,6 +12,7 @@ const CHAT_LISTED_BYTES = 2 ** 23
 const GAPS_LISTED = 1000
 const TIME_MAX = 253_402_300_799_000
 const PIECE = 2 ** 20
+const STATEMENT_TAG = "lucid-dv"
 const FRAMES_END = 2 ** 32
 const [HEAD, CONTENT] = [8, 16]
 const [VIDEO, SHOWN] = [0, 0]
@@ -32,6 +33,15 @@ const visitOf = ({ session, network, owner, guest, by_link, started }) => `${hex
 
 /** Returns whether a Blob starts like a visit file, or like any other MP4. */
 export const isVisitFile = async (blob) => ["ftyp", "free"].includes(typeOf(await bytesOf(blob.slice(0, HEAD))))
+
+/** Returns whether a Blob has the trace of a signed statement, which tells a damaged visit file from an ordinary video. */
+export async function hasStatement(blob, progress) {
+  for (let at = 0; at < blob.size; at += PIECE) {
+    await progress(at, blob.size)
+    if ((await blob.slice(at, at + PIECE + STATEMENT_TAG.length).text()).includes(STATEMENT_TAG)) return true
+  }
+  return false
+}
 
 /** Verifies a visit file (a Blob), and returns the fields that `lucid-node verify --json` prints. */
 export async function verifyVisit(blob, progress = async () => {}) {
@@ -173,7 +183,7 @@ class Verifier {
   addTagged({ start, digest }) {
     const [tag, content] = [letters(start.subarray(HEAD, CONTENT)), start.subarray(CONTENT)]
     const isWhole = start.length === sizeOf(start)
-    if (tag === "lucid-dv") {
+    if (tag === STATEMENT_TAG) {
       if (!isWhole) throw new MalformedError("a statement is too large")
       return this.closeBlock(openStatement(content))
     }
