@@ -63,6 +63,11 @@ class Release:
         """
         return f"lucid-viewer-{self.version}.html"
 
+    @property
+    def auditor_page(self) -> str:
+        """The name of the TUF target that holds the auditor's page without a session. It is derived like `viewer`."""
+        return f"lucid-verify-{self.version}.html"
+
     def turn(self, node: bytes) -> Millis | None:
         """Return when the rollout reaches a node, or None if it never does."""
         drawn = int.from_bytes(blake3(b"lucid/turn/v1" + self.version.encode() + node).digest()[:8], "big") % 100

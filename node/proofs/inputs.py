@@ -2,7 +2,9 @@
 
 import contextlib
 import os
+import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -11,11 +13,17 @@ from node.files.input_files import map_input, open_input
 from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix
 from pipeline.proofs.archive import VERSION_NAME
+from pipeline.proofs.delivery import STATEMENT_TAG
+from pipeline.proofs.html_page import has_script, is_mail
 from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked, name_beside, unpack_bundle
 from pipeline.proofs.visit import is_visit_file
 
 OWN_LOG: Final = "log"
 _PROBE_BYTES: Final = 64 << 10
+_MAIL: Final = "it is an e-mail message or a web archive: save the attachment or the original file, and check that"
+_NOT_A_BUNDLE: Final = (
+    "it is not a proof bundle, or its start is damaged: ask for the file that `lucid-node export` wrote"
+)
 
 
 def names_visit_file(name: str) -> bool:
@@ -23,7 +31,23 @@ def names_visit_file(name: str) -> bool:
     if not os.path.isfile(name):
         return False
     with open_input(name, "file") as file:
-        return is_visit_file(file.read(8))
+        is_video = is_visit_file(file.read(8))
+    is_damaged_at_start = not is_video and name.lower().endswith(".mp4") and has_statement(name)
+    return (is_video and not runs_in_browser(name)) or is_damaged_at_start
+
+
+def runs_in_browser(name: str) -> bool:
+    """Return whether a file would run a script if it were opened. Such a file can only be verified as a page."""
+    if not os.path.isfile(name):
+        return False
+    with map_input(name) as view:
+        return has_script(name, view)
+
+
+def has_statement(name: str) -> bool:
+    """Return whether a file has the trace of a signed statement, which tells a visit file from an ordinary video."""
+    with map_input(name) as view:
+        return re.search(STATEMENT_TAG, view) is not None
 
 
 def names_admin_log(name: str) -> bool:
@@ -31,8 +55,8 @@ def names_admin_log(name: str) -> bool:
     if name == OWN_LOG or not os.path.isfile(name):
         return name == OWN_LOG
     with open_input(name, "file") as file:
-        start = file.read(_PROBE_BYTES)
-    return start.removeprefix(b"\xef\xbb\xbf").startswith(b"{") and b'"actor"' in start and b'"seq"' in start
+        start = file.read(_PROBE_BYTES).removeprefix(b"\xef\xbb\xbf")
+    return start.startswith(b"{") and b'"actor"' in start and b'"seq"' in start and not runs_in_browser(name)
 
 
 @contextlib.contextmanager
@@ -47,13 +71,16 @@ def open_bundle_file(name: str) -> Iterator[tuple[str, Unpacked]]:
         beside = name_beside(view) if file.problem == EMPTY_PAGE and not file.layers else None
         if beside and Path(beside).name == beside and os.path.isfile(path := Path(name).parent / beside):
             name = str(path)
-            file = _unpack(name, stack.enter_context(map_input(name)))
+            bundle = _unpack(name, stack.enter_context(map_input(name)))
+            file = replace(bundle, pages=file.pages + bundle.pages)
+        if file.problem is None and not starts_as_bundle(file):
+            file = replace(file, data=memoryview(b""), problem=_MAIL if is_mail(file.data) else _NOT_A_BUNDLE)
         yield name, file
 
 
 def _unpack(name: str, view: memoryview) -> Unpacked:
     try:
-        return unpack_bundle(view)
+        return unpack_bundle(view, name)
     except OSError as error:
         raise UnavailableError(
             f"{name} cannot be unpacked in the temporary directory ({reason(error)}): set TMPDIR to one with more space"

@@ -7,7 +7,7 @@ from functools import partial
 
 from node.exits import CheckFailedError, ErrorId, UnavailableError
 from node.home.data_directory import Home
-from node.proofs.inputs import open_bundle_file, starts_as_bundle
+from node.proofs.inputs import open_bundle_file
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.export.playback import Recording
 from node.sessions.export.verification import check_in_parallel
@@ -69,8 +69,6 @@ def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: cont
     view = file.data
     verdict = verify_bundle(view, check_in_parallel)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
-        if not starts_as_bundle(file):
-            raise CheckFailedError(f"{name} is not a proof bundle, or its start is damaged; nothing was written")
         first = verdict.faults[0]
         if first.reason == ONLY_EXCERPT:
             raise CheckFailedError(f"{name} is an excerpt, not a whole recording: add --excerpt to accept it")

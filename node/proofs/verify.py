@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import TYPE_CHECKING, Final, Literal, get_args
 
 from consensus.ids import NodeId, SessionId
 from node.exits import UnavailableError, UsageError
@@ -14,7 +14,8 @@ from node.files.input_files import open_input
 from node.home import data_directory
 from node.home.data_directory import Home
 from node.network_spec.membership import load
-from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
+from node.proofs.exhibit_input import names_exhibit
+from node.proofs.inputs import OWN_LOG, check_bundle_exists, has_statement, open_bundle_file, runs_in_browser
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
@@ -26,14 +27,20 @@ from node.text.request_fields import check_choices, check_field, check_type
 from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
 from pipeline.proofs.packaging import Unpacked
+from pipeline.proofs.released_pages import PageCheck, check_page
 from pipeline.proofs.visit import verify_visit
 from pipeline.proofs.visit_verdict import VisitVerdict
 
 if TYPE_CHECKING:
     from node.admin_log.verification import AdminLogVerdict
+    from node.proofs.exhibit_check import ExhibitVerdict
     from node.sharing.view_receipts import ViewCount
 
-Requirement = Literal["signer", "chunks", "timestamped", "witnessed", "final"]
+Requirement = Literal["signer", "chunks", "timestamped", "witnessed", "final", "page"]
+_ORDINARY_VIDEO: Final = (
+    "it is a video without signatures, which proves nothing by itself: "
+    "check the exhibit, the proof or the guest's visit file that it was made from"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +93,12 @@ class Packaging:
     """The containers around the bundle, which the verdict does not cover."""
     problem: str | None
     """Why the file could not be unpacked."""
-    is_bundle: bool
     is_excerpt: bool = False
+
+    @property
+    def is_bundle(self) -> bool:
+        """Whether a bundle was found, intact or not."""
+        return self.problem is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +113,8 @@ class VerifyResult:
     """The frames that each guest signed for, if `seen` was requested and the session is valid."""
     with_keys: bool = False
     """Whether every chunk was decrypted and matches the hashes in the heads."""
+    exhibit: "ExhibitVerdict | None" = None
+    """The comparison of an exhibit's video, trail and page of facts with its proof."""
 
     @property
     def valid(self) -> bool:
@@ -121,6 +134,11 @@ class VerifyResult:
     def excerpt(self) -> ExcerptCoverage | None:
         """The times that a valid excerpt covers, or None for anything else."""
         return self.checks.excerpt
+
+    @property
+    def page(self) -> PageCheck | None:
+        """Whether the web page around the bundle is a released one, or None if there is no page."""
+        return self.checks.page
 
     @property
     def unmet(self) -> str | None:
@@ -207,15 +225,22 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
         timestamp_roots=request.timestamp_roots,
         progress=partial(progress, "verified"),
     )
-    if Path(request.name).is_file():
+    exhibit = None
+    packaging: Packaging | None
+    if names_exhibit(request.name) and not runs_in_browser(request.name):
+        from node.proofs.exhibit_check import verify_exhibit  # loads the key handling and the video code
+
+        checks, exhibit = verify_exhibit(request, home, check, progress)
+        packaging = Packaging(request.name, (), exhibit.problem, exhibit.is_excerpt)
+    elif Path(request.name).is_file():
         with open_bundle_file(request.name) as (name, file):
             checks = check(file)
             is_excerpt = any(fault.reason == ONLY_EXCERPT for fault in checks.verdict.faults)
             if is_excerpt and request.excerpt:
                 checks = _verify_excerpt(file, request, home, check)
-            packaging = Packaging(
-                name, file.layers, file.problem, checks.verdict.valid or starts_as_bundle(file), is_excerpt
-            )
+            packaging = Packaging(name, file.layers, file.problem, is_excerpt)
+            pages = [check_page(page.name, page.data) for page in file.pages]
+            checks = replace(checks, page=min(pages, key=lambda page: page.is_released, default=None))
     else:
         check_session_name(request.name, home)
         with open_for_reading(home.records) as reader:
@@ -225,7 +250,7 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
         checks = replace(checks, required=required)
         if not checks.is_met:
             break
-    result = VerifyResult(checks, packaging, None)
+    result = VerifyResult(checks, packaging, None, exhibit=exhibit)
     if result.valid and (request.with_keys or request.seen):
         return _check_with_keys(result, request, home, progress)
     return result
@@ -280,6 +305,8 @@ def verify_visit_file(request: VerifyRequest, *, progress: StageProgress = no_pr
     with open_input(request.name, "visit file") as file:
         total = os.fstat(file.fileno()).st_size
         verdict = verify_visit(file, lambda done: progress("verified", done, total))
+    if verdict.fault is not None and not has_statement(request.name):
+        verdict = VisitVerdict(fault=Fault("packaging", _ORDINARY_VIDEO))
     is_trusted = request.trusts(verdict.to_json()["signer"])
     not_proven = tuple(claim for claim in verdict.not_proven if not (is_trusted and claim == NO_SIGNER))
     is_met = not request.needs_session and (is_trusted or not request.require)

@@ -23,6 +23,7 @@ GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
 """The glibc versions of the manylinux wheels that Debian 12 and Ubuntu 24.04 can load."""
 AT_ONCE: Final = 8
 VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
+AUDITOR_PAGE_IN_WHEEL: Final = "pipeline/proofs/page/verify.html"
 _ONLY_BELOW: Final = re.compile(r" ; python_full_version < '3\.(\d+)' +--")
 _PIP: Final = tuple(python_command("pip", "--disable-pip-version-check", "--no-input", "-q"))
 
@@ -76,12 +77,12 @@ def own_wheel(checkout: Path, into: Path) -> Path:
     return wheel
 
 
-def extract_viewer(wheel: Path, file: Path) -> Path:
-    """Copy the guest's viewer out of Lucid's wheel, so that both have the same bytes. Raises UnavailableError."""
+def extract_page(wheel: Path, name: str, file: Path) -> Path:
+    """Copy a web page out of Lucid's wheel, so that both have the same bytes. Raises UnavailableError."""
     with ZipFile(wheel) as archive:
-        if VIEWER_IN_WHEEL not in archive.namelist():
-            raise UnavailableError(f"{wheel.name} does not contain {VIEWER_IN_WHEEL}: restore it in the checkout")
-        file.write_bytes(archive.read(VIEWER_IN_WHEEL))
+        if name not in archive.namelist():
+            raise UnavailableError(f"{wheel.name} does not contain {name}: restore it in the checkout")
+        file.write_bytes(archive.read(name))
     return file
 
 

@@ -101,8 +101,11 @@ def publish_release(
     now = wall_ms()
     number = max(now, *(1 + release.number for release in before), 0)  # also above those of withdrawn releases
     new = Release(version, number, now, stages, build.to_wheelhouses(houses))
-    viewer = build.extract_viewer(own, cache / new.viewer)
-    folder.list_releases(lambda known: (new, *known), {viewer, *(file for files in houses.values() for file in files)})
+    pages = (
+        build.extract_page(own, build.VIEWER_IN_WHEEL, cache / new.viewer),
+        build.extract_page(own, build.AUDITOR_PAGE_IN_WHEEL, cache / new.auditor_page),
+    )
+    folder.list_releases(lambda known: (new, *known), {*pages, *(file for files in houses.values() for file in files)})
     folder.sign(signers)
     return packages
 

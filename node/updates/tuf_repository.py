@@ -1,7 +1,7 @@
 """The publishers' side of a release repository, following The Update Framework (TUF).
 
     FOLDER/metadata/N.root.json  N.targets.json  N.snapshot.json  timestamp.json     what nodes read
-    FOLDER/targets/SHA256.NAME                                                       releases, wheels and viewers
+    FOLDER/targets/SHA256.NAME                                                       releases, wheels and pages
     FOLDER/staged/                                                                   changes that await signatures
 
 The root role (which keys may sign) and the targets role (what is released) each need two of three offline keys. An
@@ -90,9 +90,9 @@ class ReleaseRepository:
         target = self._next(Targets.type).signed.targets.get(LISTED)
         return () if target is None else unpack(Releases, self._file(target).read_bytes()).releases
 
-    def viewer(self, release: Release) -> Path | None:
-        """Return the file of a release's standalone viewer, whose name starts with its SHA-256, if it has one."""
-        target = self._next(Targets.type).signed.targets.get(release.viewer)
+    def page(self, name: str) -> Path | None:
+        """Return the file of a release's viewer or auditor's page, whose name starts with its SHA-256, if any."""
+        target = self._next(Targets.type).signed.targets.get(name)
         return None if target is None else self._file(target)
 
     def was_released(self, version: str) -> bool:
@@ -102,14 +102,14 @@ class ReleaseRepository:
     def list_releases(
         self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], files: Iterable[Path] = ()
     ) -> None:
-        """Stage a changed list of releases with its new wheels and viewers.
+        """Stage a changed list of releases with its new wheels and pages.
 
         The oldest releases over the limit are dropped, and so are the files that no release uses.
         """
         made = self._next(Targets.type)
         listed = Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for release in listed.releases for each in release.wheelhouses for name in each.wheels}
-        used = needed | {release.viewer for release in listed.releases}
+        used = needed | {name for release in listed.releases for name in (release.viewer, release.auditor_page)}
         known = {name: target for name, target in made.signed.targets.items() if name in used}
         for file in files:
             known[file.name] = self._add(file.name, file.read_bytes())

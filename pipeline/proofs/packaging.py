@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from pipeline.proofs import repacked
+from pipeline.proofs import html_page, repacked
 from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, header, optional_files
 from pipeline.proofs.zip_directory import ZipMember, zip_members
 
@@ -27,19 +27,14 @@ SLACK_BYTES: Final = 64_000_000
 """The allowance for a bundle's records, which do compress."""
 RECORD_GROWTH_MAX: Final = 100
 """A small file's allowance is only this many times its size, which keeps the work in proportion to the file."""
-PAGE_BYTES: Final = 100_000_000
-"""How much of a page is searched. It is enough for the largest embedded bundle in base64."""
 
 _BLOCK: Final = 512
 _PIECE: Final = 1 << 20
 _ARCHIVE_NAME: Final = re.compile(r"\.(tar|tgz|gz|zip)\Z")
 _DOCUMENT_NAME: Final = re.compile(r"\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)\Z")
 """Documents that are ZIP files, such as a cover letter."""
-_DOCTYPE: Final = re.compile(rb"(?:\xef\xbb\xbf)?<!doctype html>", re.IGNORECASE)
-EMBEDDED_MARK: Final = b'<template id="carried">'
-BESIDE_MARK: Final = b'<template id="beside">'
-_EMBEDDED: Final = re.compile(EMBEDDED_MARK + rb"([^<]*)(<?)")
-_BESIDE: Final = re.compile(BESIDE_MARK + rb"([^<]+)<")
+EMBEDDED_MARK: Final = html_page.EMBEDDED_MARK
+BESIDE_MARK: Final = html_page.BESIDE_MARK
 _UNSUPPORTED: Final = {
     b"\xfd7zXZ\0": "xz",
     b"BZh": "bzip2",
@@ -48,6 +43,15 @@ _UNSUPPORTED: Final = {
     b"Rar!": "RAR",
 }
 EMPTY_PAGE: Final = "it is a verification page that contains no proof bundle: use the tar file that came with it"
+SAVED_EMPTY: Final = (
+    "it is a copy that a browser saved without the proof bundle, so the verdict in it is only old text: "
+    "use the file that you first received, or ask the sender for it again"
+)
+_DISGUISED: Final = "it has the name and the code of a web page, but is no proof page: ask for the original file"
+
+
+class _EmptyPageError(repacked.PackagingError):
+    """A proof page holds no bundle."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,34 +66,46 @@ class Unpacked:
     """Why the file cannot be unpacked. If so, `data` is empty."""
     members: tuple[str, ...] = ()
     """The path of the file that was taken from each archive, from the outside. These names are not signed."""
+    pages: tuple[Entry, ...] = ()
+    """The web pages that were around the bundle or beside it in an archive."""
 
 
-def unpack_bundle(file: memoryview) -> Unpacked:
-    """Remove a bundle's packaging. Raises OSError if a temporary file cannot be written."""
+def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
+    """Remove the packaging of the file with this name. Raises OSError if a temporary file cannot be written."""
     layers = list[str]()
     members = list[str]()
+    pages = list[Entry]()
     data = file
     most = min(SLACK_BYTES, RECORD_GROWTH_MAX * len(file)) + GROWTH_MAX * len(file)
     try:
-        while (kind := _kind_of(data)) is not None and (inner := _unwrap(kind, data, most)) is not None:
-            if len(layers) == LAYERS_MAX:
-                problem = f"it is packed more than {LAYERS_MAX} times: unpack it yourself"
-                return Unpacked(memoryview(b""), tuple(layers), problem)
+        while True:
+            kind = _kind_of(data)
+            if kind == "page":
+                pages.append(Entry(name, data))
+            _refuse_if(kind != "page" and html_page.has_script(name, data), _DISGUISED)
+            if kind is None or (inner := _unwrap(kind, data, most, pages)) is None:
+                break
+            _refuse_if("page" in layers, html_page.AMBIGUOUS)  # each release's page would unpack it by its own rules
+            _refuse_if(len(layers) == LAYERS_MAX, f"it is packed more than {LAYERS_MAX} times: unpack it yourself")
             layers.append(kind)
             if isinstance(inner, Entry):
                 members.append(inner.name)
-                data = inner.data
+                name, data = inner.name, inner.data
             else:
-                data = inner
+                name, data = name.removesuffix(".gz") if kind == "gzip" else "", inner
     except repacked.PackagingError as error:
-        return Unpacked(memoryview(b""), tuple(layers), str(error))
-    return Unpacked(data, tuple(layers), members=tuple(members))
+        return Unpacked(memoryview(b""), tuple(layers), str(error), pages=tuple(pages))
+    return Unpacked(data, tuple(layers), members=tuple(members), pages=tuple(pages))
 
 
-def name_beside(page: memoryview) -> str | None:
-    """Return the name of the bundle that was written beside a page, if the page states one."""
-    match = _BESIDE.search(page, 0, PAGE_BYTES)
-    return None if match is None else html.unescape(bytes(match[1]).decode(errors="replace"))
+def _refuse_if(condition: bool, problem: str) -> None:
+    if condition:
+        raise repacked.PackagingError(problem)
+
+
+def name_beside(page: memoryview) -> str:
+    """Return the name of the bundle that was written beside a page, if it states one. Raises PackagingError."""
+    return html.unescape(html_page.read_slots(page).get("beside", b"").decode(errors="replace"))
 
 
 def _kind_of(data: memoryview) -> str | None:
@@ -100,29 +116,31 @@ def _kind_of(data: memoryview) -> str | None:
         return "gzip"
     if start.startswith(b"PK\3\4"):
         return "zip"
-    if _DOCTYPE.match(start) and _EMBEDDED.search(data, 0, PAGE_BYTES):
-        return "page"
-    return next((name for magic, name in _UNSUPPORTED.items() if start.startswith(magic)), None)
+    unsupported = next((name for magic, name in _UNSUPPORTED.items() if start.startswith(magic)), None)
+    return unsupported or ("page" if html_page.is_page(data) else None)
 
 
-def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | Entry | None:
-    """Return the content or the chosen member of one container, or None if `data` is a bundle as Lucid writes it."""
+def _unwrap(kind: str, data: memoryview, most: int, pages: list[Entry]) -> memoryview | Entry | None:
+    """Return the content or the chosen member of one container, or None if `data` is a bundle as Lucid writes it.
+
+    The other web pages in an archive are added to `pages`.
+    """
     match kind:
         case "tar":
-            return _from_tar(data, most)
+            return _from_tar(data, most, pages)
         case "gzip":
             return _spool(_inflate(data, "gzip file", wbits=31), most)
         case "zip":
             files = repacked.by_name(_zip_files(data, most))
             extracted = repacked.bundle_files(files)
-            return _only_bundle(files) if extracted is None else _spool(repacked.encode_bundle(extracted), most)
+            return _only_bundle(files, pages) if extracted is None else _spool(repacked.encode_bundle(extracted), most)
         case "page":
             return _from_page(data)
         case _:
             raise repacked.PackagingError(f"it is packed with {kind}: unpack it first")
 
 
-def _from_tar(data: memoryview, most: int) -> memoryview | Entry | None:
+def _from_tar(data: memoryview, most: int, pages: list[Entry]) -> memoryview | Entry | None:
     try:
         listed = list(repacked.tar_files(data))
     except repacked.PackagingError:
@@ -134,7 +152,7 @@ def _from_tar(data: memoryview, most: int) -> memoryview | Entry | None:
     files = repacked.by_name(listed)
     extracted = repacked.bundle_files(files)
     if extracted is None:
-        return _only_bundle(files)
+        return _only_bundle(files, pages)
     return None if repacked.is_encoded_as(data, extracted) else _spool(repacked.encode_bundle(extracted), most)
 
 
@@ -152,10 +170,16 @@ def _is_candidate(name: str, data: memoryview) -> bool:
         return True
     if bytes(data[257:263]) == b"ustar\0" or data[: len(VERSION_NAME) + 1] == f"{VERSION_NAME}\0".encode():
         return True
-    return (kind == "page" or name.endswith((".html", ".htm"))) and bool(_embedded(data)[0])
+    if kind is None and not html_page.has_script(name, data):
+        return False
+    try:
+        _from_page(data)
+    except repacked.PackagingError as error:
+        return not isinstance(error, _EmptyPageError)
+    return True
 
 
-def _only_bundle(files: Mapping[str, memoryview]) -> Entry:
+def _only_bundle(files: Mapping[str, memoryview], pages: list[Entry]) -> Entry:
     """Return the one file that may hold a bundle."""
     bundles = [Entry(name, data) for name, data in files.items() if _is_candidate(name.lower(), data)]
     if not bundles:
@@ -164,23 +188,19 @@ def _only_bundle(files: Mapping[str, memoryview]) -> Entry:
         raise repacked.PackagingError(
             "the archive contains several bundles or archives: unpack it, and check them one by one"
         )
+    pages += [Entry(name, data) for name, data in files.items() if name != bundles[0].name and html_page.is_page(data)]
     return bundles[0]
 
 
-def _embedded(page: memoryview) -> tuple[bytes, bool]:
-    """Return the base64 text in a page, and whether its end is there."""
-    match = _EMBEDDED.search(page, 0, PAGE_BYTES)
-    if match is None:
-        return b"", False
-    return bytes(match[1]).translate(None, b" \t\r\n"), bool(match[2])
-
-
 def _from_page(page: memoryview) -> memoryview:
-    text, is_whole = _embedded(page)
-    if not is_whole or len(text) % 4:
-        raise repacked.damaged("web page")
+    text = html_page.read_slots(page)["carried"].translate(None, b" \t\n")
     if not text:
-        raise repacked.PackagingError(EMPTY_PAGE)
+        # Earlier pages gave this link an address only if they held a bundle, and Chromium saves it.
+        links = (token.attributes for token in html_page.tokens(html_page.page_text(page)))
+        had_bundle = any(link.get(b"download") == b"proof.tar" and b"href" in link for link in links)
+        raise _EmptyPageError(SAVED_EMPTY if had_bundle else EMPTY_PAGE)
+    if len(text) % 4 or b"=" in text[:-2]:
+        raise repacked.damaged("web page")
     try:
         return memoryview(b64decode(text, validate=True))
     except binascii.Error:

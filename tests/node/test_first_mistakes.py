@@ -29,7 +29,7 @@ pytestmark = pytest.mark.component
         ("record --durtion 5s", "--durtion 5s: did you mean `--duration`? (see `lucid-node record --help`)"),
         (
             "verify last --require finl",
-            "is not one of signer, chunks, timestamped, witnessed, final: did you mean `final`?",
+            "is not one of signer, chunks, timestamped, witnessed, final, page: did you mean `final`?",
         ),
         ("status now", "unrecognized arguments: now (see `lucid-node status --help`)"),
     ],
@@ -83,7 +83,7 @@ def test_verify_recognises_a_file_that_is_not_a_bundle(recorded, typed, home, tm
     for name, is_bundle in [("notes.txt", False), ("proof.tar.gz", False), ("proof.tar", True)]:
         assert main(["--home", str(home), "verify", str(tmp_path / name)]) == 1
         printed = capsys.readouterr().out
-        assert printed.startswith("NOT VALID")
+        assert printed.startswith("NOT VALID" if is_bundle else "NOT CHECKED")
         assert ("is not a proof bundle" not in printed) == is_bundle
 
 
@@ -92,9 +92,9 @@ def test_verify_and_extract_read_the_bundle_in_a_proof_page(recorded, typed, hom
     assert typed("export", recorded, "--with-chunks", "--in-page", "--out", page)[0] == 0
     code, verdict, warning = typed("verify", page)
     assert (code, verdict["session"]) == (0, recorded)
-    assert "not the page's code" in warning
+    assert (verdict["page"]["status"], warning) == ("released", "")
     assert main(["--home", str(home), "verify", str(page)]) == 0
-    assert "not the page's code" in capsys.readouterr().out
+    assert "is genuine" in capsys.readouterr().out
     assert typed("extract", page, "--out", tmp_path / "copy")[0] == 0
     assert (tmp_path / "copy").read_bytes() == (tmp_path / "input").read_bytes()
     whole = page.read_bytes()

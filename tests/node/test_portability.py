@@ -101,7 +101,7 @@ def test_damage_is_reported_in_a_legacy_console_encoding(folder: Path) -> None:
     (folder / "証拠.tar").write_bytes(b"something else")
     done = run("win32", folder, "verify", "証拠.tar")
     assert done.returncode == 1, done.stderr
-    assert done.stdout.startswith(rb"NOT VALID: \u8a3c\u62e0.tar is not a proof bundle")
+    assert done.stdout.startswith(rb"NOT CHECKED: \u8a3c\u62e0.tar cannot be unpacked")
 
 
 @pytest.mark.parametrize("system", SYSTEMS)

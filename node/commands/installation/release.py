@@ -162,7 +162,8 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
     missing = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
-    viewers = {release.version: file for release in releases if (file := folder.viewer(release)) is not None}
+    viewers = {release.version: file for release in releases if (file := folder.page(release.viewer))}
+    pages = {release.version: file for release in releases if (file := folder.page(release.auditor_page))}
     for release in releases:
         spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in release.stages)
         console.say(
@@ -171,6 +172,8 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
         )
         if release.version in viewers:
             console.say(f"  viewer     {viewers[release.version]}")
+        if release.version in pages:
+            console.say(f"  auditor    {pages[release.version]}")
     for role, held in root.roles.items():
         ids = ", ".join(each[:12] for each in held.keyids)
         console.say(
@@ -189,6 +192,7 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
             for release in releases
         ],
         "viewers": {version: str(file) for version, file in viewers.items()},
+        "auditor_pages": {version: str(file) for version, file in pages.items()},
         "lacks": missing,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},

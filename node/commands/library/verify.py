@@ -4,13 +4,15 @@ import argparse
 import os
 from typing import TYPE_CHECKING, Final, get_args
 
-from node.commands.library.bundle_files import progress_lines
+from node.commands.library.bundle_files import page_lines, progress_lines
 from node.commands.library.excerpt_text import print_coverage
+from node.commands.library.exhibit_text import print_match, print_not_compared
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
 from node.commands.options import CommandParser, not_logged
 from node.commands.storage.restore import fetch_session
 from node.exits import DONE, NO, UsageError
+from node.files.output_files import output
 from node.home.data_directory import Home
 from node.proofs.inputs import names_admin_log, names_visit_file
 from node.proofs.verify import (
@@ -24,6 +26,7 @@ from node.proofs.verify import (
     verify_log,
     verify_visit_file,
 )
+from node.sessions.export.proof_page import empty_page
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
@@ -46,6 +49,10 @@ _CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "anothe
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a session, a bundle, a visit file or a log. Exit with 0 if it is intact and meets --require, or with 1."""
+    if args.write_page is not None:
+        return _write_page(args, console)
+    if args.what is None:
+        raise UsageError("nothing to verify: name a session or a file, as in `lucid-node verify last`")
     request = VerifyRequest(
         args.what,
         signer=args.signer,
@@ -88,6 +95,16 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if result.ok else NO
 
 
+def _write_page(args: argparse.Namespace, console: Console) -> int:
+    if args.what is not None or args.require or args.signer:
+        raise UsageError("--write-page verifies nothing: run it by itself, as in `lucid-node verify --write-page FILE`")
+    with output(args.write_page, mode=0o644) as file:
+        file.write(empty_page())
+    console.say(f"Wrote {args.write_page}. Open it in a browser, and choose the proof there: its own page is not run.")
+    console.result({"page": args.write_page})
+    return DONE
+
+
 def _print_result(request: VerifyRequest, result: VerifyResult, console: Console, *, has_network: bool) -> None:
     checks, packaging = result.checks, result.packaging
     for warning in result.warnings:
@@ -113,20 +130,28 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
 
 
 def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging: Packaging, console: Console) -> None:
-    if packaging.problem == EMPTY_PAGE:
+    if result.exhibit is not None and result.exhibit.not_compared:
+        print_not_compared(packaging.file, result.exhibit, console)
+    elif packaging.problem == EMPTY_PAGE:
         console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
     elif packaging.problem is not None:
         console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
         console.say("  This is a problem of the packaging. It says nothing about the recording.")
-    elif not packaging.is_bundle:
-        console.say(f"NOT VALID: {packaging.file} is not a proof bundle, or its start is damaged.")
-        console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     elif packaging.is_excerpt and not request.excerpt:
         console.say(f"NOT ACCEPTED: Excerpt. {packaging.file} holds only a part of a recording, and was not checked.")
         console.say("  If you expect an excerpt, add --excerpt.")
     else:
         _print_verdict(request, result, console)
         _print_packaging(request.name, packaging, console)
+    if not result.valid:
+        _print_page(result, console)
+
+
+def _print_page(result: VerifyResult, console: Console) -> None:
+    if result.page is not None:
+        say = console.warn if console.as_json and not result.page.is_released else console.say
+        for line in page_lines(result.page, has_bundle=bool(result.packaging and result.packaging.is_bundle)):
+            say(line)
 
 
 def _to_json(result: VerifyResult) -> dict[str, object]:
@@ -139,6 +164,8 @@ def _to_json(result: VerifyResult) -> dict[str, object]:
     }
     if result.with_keys:
         fields["with_keys"] = True
+    if result.exhibit is not None:
+        fields["exhibit"] = result.exhibit.to_json()
     if result.views is not None:
         fields["seen"] = {
             node.hex(): {**count._asdict(), "by_link": node in verdict.link_guests}
@@ -152,15 +179,10 @@ def _print_packaging(given: str, packaging: Packaging, console: Console) -> None
     name = packaging.file
     caution = console.warn if console.as_json else console.say
     if name != given:
-        caution(f"{given} contains no bundle. The bundle beside it, {name}, was checked, but not the page's code.")
-    if "page" in packaging.layers:
-        caution(
-            f"Only the bundle inside {name} was checked, not the page's code, "
-            "which could show something else in a browser."
-        )
-    elif packaging.layers:
+        caution(f"{given} contains no bundle. The bundle beside it, {name}, was checked.")
+    if {*packaging.layers} - {"page"}:
         containers = " in ".join([_CONTAINERS[layer] for layer in reversed(packaging.layers)])
-        console.say(f"The bundle was unpacked from {containers}. Nothing else in {name} was checked.")
+        console.say(f"The bundle was unpacked from {containers}. The verdict covers no other file in {name}.")
 
 
 def _print_views(views: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
@@ -184,6 +206,8 @@ def _unmet(result: VerificationResult) -> str:
     match result.required:
         case "signer":
             return "Required: a trusted signer. Either --signer is missing, or it names another key."
+        case "page":
+            return f"Required: a released page. {'This one is not' if result.page else 'There is no page'}."
         case "chunks":
             where = "This bundle does not contain them" if result.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."
@@ -212,10 +236,22 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"NOT ACCEPTED: {failure}.")
     if checks.times.contradictions:
         console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
+    if (later := checks.times.ends_before) is not None:
+        console.say(
+            f"INCONSISTENT TIMES: the recording states that it ended before {later.subject.name}, which is dated "
+            f"{format_time(later.at)}. Do not rely on its end or its length."
+        )
+    is_page_suspect = result.page is not None and not result.page.is_released
+    if is_page_suspect:
+        _print_page(result, console)
     _print_extent(checks, console)
     assert verdict.opening is not None
     for line in headline(request, verdict.opening.identity, is_trusted=checks.is_trusted, failure=None):
         console.say(line)
+    if not is_page_suspect:
+        _print_page(result, console)
+    if result.exhibit is not None:
+        print_match(result.exhibit, console)
     _print_session(checks, console)
     if verdict.policy is not None:
         console.say("  policy   signed by the owner before the first guest connected:")
@@ -344,14 +380,21 @@ def define_verify(parser: CommandParser) -> None:
         "reported, and fails `--require timestamped`, `witnessed` and `final`.",
         "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
         "`--checkpoint` as well, and the command exits with 1 without them.",
-        "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. Only the bundle is checked, not the "
-        "page's code or any other file in the archive.",
+        "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. If a page is not one that Lucid "
+        "released, that is reported, but the command still exits with 0 unless you add `--require page`.",
+        "An exhibit from `export --exhibit`, as a ZIP file or unpacked, needs its passphrase: its video, trail and "
+        "page of facts are compared with its proof. Without it they are not, and the command exits with 1.",
         "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
         "`lucid-node verify log` checks this node's administrative log. A file from `log export` is checked likewise.",
-        examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
+        examples=[
+            "lucid-node verify last",
+            "lucid-node verify proof.tar --network club.network --require final",
+            "lucid-node verify --write-page trusted.html",
+        ],
     )
     parser.add_argument(
         "what",
+        nargs="?",
         metavar="SESSION|BUNDLE|VISIT",
         help="a session ID, a unique prefix of one, `last`, a bundle file, a visit file, `log` or an exported log",
     )
@@ -382,7 +425,7 @@ def define_verify(parser: CommandParser) -> None:
         action="append",
         default=[],
         help="also require a trusted signer, the chunks, a trusted timestamp of the end, an anchored start, "
-        "or an anchored start and end; can be repeated",
+        "an anchored start and end, or a released page; can be repeated",
     )
     parser.add_argument(
         "--timestamp-root",
@@ -408,3 +451,9 @@ def define_verify(parser: CommandParser) -> None:
         action="store_true",
         help="compare the guests' view receipts with the recording; this needs the session's keys",
     )
+    parser.add_argument(
+        "--write-page",
+        metavar="FILE",
+        help="only write the auditor's page without a session, with which you can open any proof safely",
+    )
+    parser.keep_abbreviations("--with-keys")

@@ -11,7 +11,9 @@ from pipeline.proofs.visit_verdict import ChatLine, VisitVerdict, format_utc
 def print_visit_verdict(request: VerifyRequest, result: VisitVerification, console: Console) -> None:
     """Print the verdict on a visit file, as text or JSON."""
     verdict = result.verdict
-    if verdict.fault is not None:
+    if verdict.fault is not None and verdict.fault.part == "packaging":
+        console.say(f"NOT CHECKED: {request.name}: {verdict.fault.reason}.")
+    elif verdict.fault is not None:
         console.say(f"NOT VALID: {request.name} is not a visit file, or it was changed, converted or cut off.")
         console.say(f"  {verdict.fault.part}: {verdict.fault.reason}")
     else:

@@ -29,6 +29,7 @@ from pipeline.proofs.fingerprint import is_signer
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Chunk
 from pipeline.proofs.packaging import Unpacked
+from pipeline.proofs.released_pages import PageCheck
 from pipeline.proofs.times import TimeBound, TimeVerdict, compare_times
 from pipeline.proofs.timestamps import (
     MANIFEST,
@@ -60,7 +61,7 @@ class VerificationResult:
     is_trusted: bool
     """Whether the signer is the one that the caller trusts."""
     required: str | None
-    """The additional requirement, if any: "signer", "chunks", "timestamped", "witnessed" or "final"."""
+    """The additional requirement, if any: "signer", "chunks", "timestamped", "witnessed", "final" or "page"."""
     timestamps: TimestampVerdict = field(default_factory=TimestampVerdict)
     warnings: tuple[str, ...] = ()
     """Problems in the data directory that do not affect the verdict."""
@@ -69,6 +70,8 @@ class VerificationResult:
     """The path of the file that was checked in each archive around the bundle, from the outside."""
     excerpt: ExcerptCoverage | None = None
     """The times that were proved, if the file is an excerpt."""
+    page: PageCheck | None = None
+    """The page that came with the bundle, if any. Of several, it is one that is not released."""
 
     @property
     def is_met(self) -> bool:
@@ -80,6 +83,8 @@ class VerificationResult:
                 return self.is_trusted
             case "chunks":
                 return self.verdict.with_chunks
+            case "page":
+                return self.page is not None and self.page.is_released
             case _ if self.times.contradictions:
                 return False
             case "timestamped":
@@ -141,6 +146,7 @@ class VerificationResult:
             "timestamps": [stamp.to_json() for stamp in self.timestamps.checked],
             "times": self.times.to_json(),
             "members": self.members,
+            "page": None if self.page is None else asdict(self.page),
             "proven": self.proven,
             "not_proven": self.not_proven,
             "required": self.required,

@@ -2,6 +2,7 @@
 // those of pipeline/proofs/packaging.py.
 import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, same } from "./cbor.mjs"
+import { embeddedText, hasScript, isPage } from "./html_page.mjs"
 import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
 import { zipMembers } from "./zip_directory.mjs"
 
@@ -9,12 +10,12 @@ const LAYERS_MAX = 4
 const GROWTH_MAX = 2
 const SLACK_BYTES = 64_000_000
 const RECORD_GROWTH_MAX = 100
-const PAGE_BYTES = 100_000_000
 const PIECE = 2 ** 22
 // Deflate expands a thousandfold, and a decompressor queues all that one input yields.
 const COMPRESSED_PIECE = 2 ** 16
 const ARCHIVE_NAME = /\.(tar|tgz|gz|zip)$/
 const DOCUMENT_NAME = /\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)$/
+const EXHIBIT_FILE = /(lucid-exhibit|facts\.html|\.mp4)$/i
 const GZIP_HEADER = Uint8Array.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255)
 const CRC_TABLE = Int32Array.from({ length: 256 }, (_, value) => {
   for (let bit = 0; bit < 8; bit++) value = (value >>> 1) ^ (value & 1 ? 0xedb88320 : 0)
@@ -25,24 +26,32 @@ const MAGIC = { "\x1f\x8b\x08": "gzip", "PK\x03\x04": "zip", "\xfd7zXZ\0": "xz",
 /**
  * Removes the packaging of a file (a Blob). Returns the unverified bundle as `data`, the `layers` that were removed, the
  * `members` that were taken from archives, and a PackagingError as `failure` if there is no single bundle.
- * `pause` is awaited now and then.
+ * `isInExhibit` says that a video or a page of facts was beside the bundle. `pause` is awaited now and then.
  */
 export async function unpackBundle(file, pause = async () => {}) {
   const [layers, members] = [[], []]
   const most = Math.min(SLACK_BYTES, RECORD_GROWTH_MAX * file.size) + GROWTH_MAX * file.size
-  let data = file
+  let [data, name] = [file, file.name ?? ""]
+  let isInExhibit = false
   try {
-    for (let kind, inner; (kind = await kindOf(data)) && (inner = await unwrap(kind, data, most, pause)); ) {
+    for (;;) {
+      const kind = await kindOf(data)
+      if (kind !== "page" && (await hasScript(name, data))) throw new PackagingError("disguised")
+      const inner = kind && (await unwrap(kind, data, most, pause))
+      if (!inner) break
+      if (layers.includes("page")) throw new PackagingError("ambiguous")
       if (layers.length === LAYERS_MAX) throw new PackagingError("nested", LAYERS_MAX)
       layers.push(kind)
       if (inner.data) members.push(inner.name)
+      isInExhibit ||= Boolean(inner.isInExhibit)
+      name = inner.name ?? (kind === "gzip" ? name.replace(/\.gz$/, "") : "")
       data = inner.data ?? inner
     }
   } catch (failure) {
     if (!(failure instanceof PackagingError)) throw failure
     return { data: new Blob(), layers, failure }
   }
-  return { data, layers, members, failure: null }
+  return { data, layers, members, isInExhibit, failure: null }
 }
 
 /** Returns the kind of container that a Blob is, or null. */
@@ -50,14 +59,13 @@ export async function kindOf(data) {
   const start = await bytesOf(data.slice(0, BLOCK))
   if (isTarHeader(start)) return "tar"
   const text = lettersOf(start)
-  if (/^(\xef\xbb\xbf)?<!doctype html>/i.test(text) && (await embedded(data))) return "page"
-  return Object.entries(MAGIC).find(([magic]) => text.startsWith(magic))?.[1] ?? null
+  return Object.entries(MAGIC).find(([magic]) => text.startsWith(magic))?.[1] ?? ((await isPage(data)) ? "page" : null)
 }
 
 async function unwrap(kind, data, most, pause) {
   if (kind === "tar") return fromTar(data)
   if (kind === "gzip") return reading("gzip file", () => gunzip(data, most, pause))
-  if (kind === "page") return fromPage(data)
+  if (kind === "page") return decodeEmbedded(await embeddedText(data))
   if (kind !== "zip") throw new PackagingError("unsupported", kind)
   const files = byName(await reading("ZIP file", () => zipFiles(data, most, pause)))
   const extracted = bundleFiles(files)
@@ -101,28 +109,21 @@ async function isCandidate(name, data) {
   if ((kind && kind !== "page") || ARCHIVE_NAME.test(name)) return true
   const start = lettersOf(await bytesOf(data.slice(0, BLOCK)))
   if (start.startsWith("ustar\0", 257) || start.startsWith(`${VERSION_NAME}\0`)) return true
-  return (kind === "page" || /\.html?$/.test(name)) && Boolean((await embedded(data))?.text)
+  if (!kind && !(await hasScript(name, data))) return false
+  try {
+    await embeddedText(data)
+  } catch (error) {
+    if (!(error instanceof PackagingError)) throw error
+    return !["emptyPage", "savedEmpty"].includes(error.problem)
+  }
+  return true
 }
 
 async function onlyBundle(files) {
   const found = []
   for (const [name, data] of files) if (await isCandidate(name.toLowerCase(), data)) found.push({ name, data })
   if (found.length !== 1) throw new PackagingError(found.length ? "several" : "none")
-  return found[0]
-}
-
-/** Returns the base64 text in a proof page and whether its end is there, or null. The page's code is never run. */
-async function embedded(page) {
-  // The brackets keep this pattern from matching its own text in the page.
-  const found = /<template id=["]carried">([^<]*)(<?)/.exec(await page.slice(0, PAGE_BYTES).text())
-  return found && { text: found[1].replace(/[ \t\r\n]/g, ""), isWhole: Boolean(found[2]) }
-}
-
-async function fromPage(page) {
-  const { text, isWhole } = await embedded(page)
-  if (!isWhole) throw new PackagingError("damaged", "web page")
-  if (!text) throw new PackagingError("emptyPage")
-  return decodeEmbedded(text)
+  return { ...found[0], isInExhibit: [...files.keys()].some((name) => EXHIBIT_FILE.test(name)) }
 }
 
 /** Decodes the base64 text of an embedded bundle to a Blob. Throws PackagingError. */

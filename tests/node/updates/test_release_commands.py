@@ -92,7 +92,7 @@ for release in source.releases():
 """
 
 
-def test_each_release_has_a_signed_viewer_that_the_released_updater_ignores(
+def test_each_release_has_signed_pages_that_the_released_updater_ignores(
     typed: Typed, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, keys, out = tmp_path / "releases", tmp_path / "keys", tmp_path / "viewer.html"
@@ -105,12 +105,15 @@ def test_each_release_has_a_signed_viewer_that_the_released_updater_ignores(
     for version in ("1.0", "1.1"):
         monkeypatch.setattr(build, "version_of", lambda _, version=version: version)
         monkeypatch.setattr(build, "own_wheel", lambda *_, version=version: _write_wheel(tmp_path, version))
-        viewers = typed("release", "publish", folder, "--platform", "x86_64", *signed)[1]["viewers"]
+        published = typed("release", "publish", folder, "--platform", "x86_64", *signed)[1]
+    viewers = published["viewers"]
     for version, choice in (("1.1", ()), ("1.0", ("--release", "1.0"))):
         page = f"<!doctype html>viewer {version}".encode()
         assert typed(*fetch, *choice)[1]["sha256"] == sha256(page).hexdigest()
         assert Path(viewers[version]).name == f"{sha256(page).hexdigest()}.lucid-viewer-{version}.html"
         assert out.read_bytes() == page
+        page, file = f"<!doctype html>auditor {version}".encode(), Path(published["auditor_pages"][version])
+        assert (file.name, file.read_bytes()) == (f"{sha256(page).hexdigest()}.lucid-verify-{version}.html", page)
         out.unlink()
 
     with tarfile.open(RELEASED_SOURCE) as archive:
