@@ -10,7 +10,8 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.home.data_directory import Home
-from node.proofs.bundles import prepare_bundle
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.text.request_fields import check_type
 from pipeline.proofs.deletion import read_deletion
 from pipeline.proofs.manifest import Manifest, Opening
@@ -38,26 +39,36 @@ class FreeText:
 def list_free_text(home: Home, session: SessionId | str) -> tuple[FreeText, ...]:
     """Return the free text of a closed session, given its ID or a prefix of it. Blocks; raises CommandError."""
     check_type("home", home, Home)
-    prepared = prepare_bundle(home, session if isinstance(session, str) else session.hex())
-    assert prepared.records.manifest is not None
-    return free_text_in(prepared.records.opening, prepared.records.manifest, prepared.deletion)
+    with open_for_reading(home.records) as reader:
+        records = closed_session(
+            reader, resolve_session(reader, session if isinstance(session, str) else session.hex())
+        )
+        deletion = reader.get(DELETIONS, (records.opening.session,))
+    assert records.manifest is not None
+    return free_text_in(records.opening, records.manifest, deletion)
 
 
 def free_text_in(opening: Opening, manifest: Manifest, deletion: bytes | None = None) -> tuple[FreeText, ...]:
-    """Return each free text in a session's verified records once. `deletion` is the signed deletion record."""
+    """Return each free text in a session's records once. `deletion` is the signed deletion record."""
     texts = {
         "opening": [opening.codec, opening.recorder],
         "ending": [manifest.reason],
         "gap": [gap.reason for gap in manifest.gaps],
         "note": [incident.what for incident in manifest.incidents if not is_policy_part(incident)],
         "policy": _policy_patterns(opening, manifest),
-        "deletion": [read_deletion(deletion).reason] if deletion else [],
+        "deletion": _deletion_reason(deletion),
     }
     distinct = dict[str, FreeText]()
     for record_part, candidates in texts.items():
         for text in candidates:
             distinct.setdefault(text, FreeText(record_part, text))
     return tuple(entry for text, entry in distinct.items() if text and not is_wording(text))
+
+
+def _deletion_reason(deletion: bytes | None) -> list[str]:
+    with suppress(MalformedError):  # no proof of such a session is written
+        return [read_deletion(deletion).reason] if deletion else []
+    return []
 
 
 def _policy_patterns(opening: Opening, manifest: Manifest) -> list[str]:
