@@ -7,8 +7,10 @@ The record is encoded as incidents of the form "policy 1/2 BASE64". It is theref
 every bundle, in every copy of the records, and after the session has been deleted.
 """
 
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
@@ -26,6 +28,7 @@ BYTES_MAX: Final = 1 << 15
 ENTRIES_MAX: Final = 64
 """Maximum length of each list in a policy."""
 _PART: Final = 900
+_PART_START: Final = re.compile(f"{NAME} [0-9]")
 
 Patterns = Annotated[tuple[Annotated[str, Most(200)], ...], Most(ENTRIES_MAX)]
 
@@ -115,8 +118,7 @@ def policy_incidents(signed: bytes, at: Millis) -> list[Incident]:
 
 def is_policy_part(incident: Incident) -> bool:
     """Return whether an entry in a manifest's incident list holds part of the guest policy, not an event."""
-    first, _, rest = incident.what.partition(" ")
-    return first == NAME and rest[:1].isdigit()
+    return _PART_START.match(incident.what) is not None
 
 
 def extract_policy(incidents: Iterable[Incident]) -> bytes | None:
@@ -124,9 +126,11 @@ def extract_policy(incidents: Iterable[Incident]) -> bytes | None:
     parts = [incident.what.split(" ", 2) for incident in incidents if is_policy_part(incident)]
     if not parts:
         return None
-    if [part[1] for part in parts] != [f"{number}/{len(parts)}" for number in range(1, len(parts) + 1)]:
+    if [part[1:-1] for part in parts] != [[f"{number}/{len(parts)}"] for number in range(1, len(parts) + 1)]:
         raise MalformedError("a part of it is missing")
-    try:
-        return b64decode("".join([part[-1] for part in parts]), validate=True)
-    except ValueError:
-        raise MalformedError("it is not valid base64") from None
+    text = "".join([part[-1] for part in parts])
+    with suppress(ValueError):
+        signed = b64decode(text)
+        if b64encode(signed).decode() == text:  # decoders differ in what else they accept
+            return signed
+    raise MalformedError("it is not valid base64")

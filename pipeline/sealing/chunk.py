@@ -129,6 +129,8 @@ def decompress(packed: bytes, size: int) -> bytes:
         # An empty frame is never written, and the library would ignore the data after its header.
         if parameters.content_size != size or not size:
             raise MalformedError("the length declared by the compressed payload does not match the chunk's header")
+        if parameters.has_checksum:  # never written, and the auditor's page could not check it
+            raise MalformedError("the compressed payload has a checksum")
         plain = zstandard.ZstdDecompressor().decompress(packed, max_output_size=size, allow_extra_data=False)
     except zstandard.ZstdError as error:
         raise MalformedError("the payload is not a Zstandard frame") from error

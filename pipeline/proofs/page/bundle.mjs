@@ -41,7 +41,7 @@ export function firstFrameTime({ opening, chunks }) {
 
 const leaf = (chunk) => leafOf(join([chunk.stream], bigEndian(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, bigEndian(chunk.size, 8)))
 const isZero = (bytes) => !bytes.some(Boolean)
-const isOfPolicy = ({ what }) => /^policy \p{Nd}/u.test(what)
+const isOfPolicy = ({ what }) => /^policy [0-9]/.test(what)
 
 class Findings {
   faults = []
@@ -196,9 +196,9 @@ function policyOf(opening, manifest) {
   const parts = manifest.incidents.filter(isOfPolicy).map(({ what }) => what.split(" "))
   if (!parts.length && manifest.closer === EPHEMERAL) throw new MalformedError("it is missing from the manifest")
   if (!parts.length) return null
-  if (parts.some((part, at) => part[1] !== `${at + 1}/${parts.length}`)) throw new MalformedError("a part of it is missing")
+  if (parts.some((part, at) => part.length < 3 || part[1] !== `${at + 1}/${parts.length}`)) throw new MalformedError("a part of it is missing")
   const text = parts.map((part) => part.slice(2).join(" ")).join("")
-  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(text) || text.length % 4) throw new MalformedError("it is not valid base64")
+  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(text) || text.length % 4 || btoa(atob(text)) !== text) throw new MalformedError("it is not valid base64")
   const outer = unpack("Signed", Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0)))
   if (!same(digest("policy", opening.network, outer.body), opening.policy)) throw new MalformedError("it does not match the policy hash in the opening")
   if (!signedBy(opening.identity, outer.signature, "policy", opening.network, outer.body)) throw new MalformedError("the session's signer did not sign it")

@@ -7,13 +7,15 @@ import { blake3 } from "@noble/hashes/blake3.js"
 import { expand, extract } from "@noble/hashes/hkdf.js"
 import { Decompress } from "fzstd"
 import { argon2id } from "hash-wasm"
-import { bytesOf } from "./archive.mjs"
+import { bytesOf, STREAMS } from "./archive.mjs"
 import { HEADER_BYTES, headerOf, nameOf, RAW } from "./bundle.mjs"
-import { bigEndian, encode, join, same } from "./cbor.mjs"
+import { bigEndian, encode, hex, join, same } from "./cbor.mjs"
 import { unpack } from "./records.mjs"
 import { hasher } from "./signing.mjs"
 
-const NONCE_BYTES = 24
+const [NONCE_BYTES, SALT_BYTES] = [24, 16]
+const ARGON2_MEMORY_MIN = 8192
+const [ZSTD_MAGIC, ZSTD_SINGLE_SEGMENT, ZSTD_CHECKSUM, ZSTD_RLE_BLOCK] = [0xfd2fb528, 0x20, 0x04, 1]
 const INVISIBLE = /[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]/g
 
 const utf8 = (text) => new TextEncoder().encode(text)
@@ -34,6 +36,7 @@ export async function unlock(verdict, typed) {
   const phrase = utf8(typed.replace(INVISIBLE, "").replace(/\p{Zs}/gu, " ").normalize("NFC").trim()) // as value_parsers.line
   for (const recipient of phrase.length ? passphraseRecipients(verdict) : []) {
     const { passes, memory, salt, sealed } = recipient
+    if (!passes || memory < ARGON2_MEMORY_MIN || salt.length !== SALT_BYTES || sealed.length < NONCE_BYTES) continue // as libsodium
     const associated = encode(["lucid/handover/v1", verdict.opening.session, passes, memory, salt])
     const cipher = xchacha20poly1305(await stretch(phrase, recipient), sealed.subarray(0, NONCE_BYTES), associated)
     try {
@@ -53,7 +56,25 @@ async function stretch(password, { passes, memory, salt }) {
   }
 }
 
+/** Returns whether a payload is one Zstandard frame that states this size and has no checksum (RFC 8878, 3.1.1). The library accepts more. */
+function isOneFrame(packed, size) {
+  const littleEndian = (at, count) => packed.subarray(at, at + count).reduceRight((sum, byte) => 256 * sum + byte, 0)
+  const descriptor = packed[4]
+  const hasWindow = !(descriptor & ZSTD_SINGLE_SEGMENT)
+  const sizeAt = 5 + hasWindow + [0, 1, 2, 4][descriptor & 3]
+  const sizeBytes = [hasWindow ? 0 : 1, 2, 4, 8][descriptor >> 6]
+  const statedSize = littleEndian(sizeAt, sizeBytes) + (sizeBytes === 2 ? 256 : 0)
+  let [at, isLast] = [sizeAt + sizeBytes, false]
+  while (!isLast && at < packed.length) {
+    const block = littleEndian(at, 3)
+    isLast = Boolean(block & 1)
+    at += 3 + (((block >> 1) & 3) === ZSTD_RLE_BLOCK ? 1 : block >> 3)
+  }
+  return littleEndian(0, 4) === ZSTD_MAGIC && !(descriptor & ZSTD_CHECKSUM) && statedSize === size && isLast && at === packed.length
+}
+
 function decompress(packed, size) {
+  if (!isOneFrame(packed, size)) throw new RangeError("the payload is not one frame of the signed size")
   const plain = new Uint8Array(size)
   let at = 0
   new Decompress((piece) => {
@@ -130,6 +151,17 @@ export class Recording {
   /** Compares the heads' tails with every chunk that playback has not opened. Throws DamagedChunkError. */
   async checkTails(signal) {
     for (const chunk of this.chunks) if (!signal.aborted && this.#tails.has(nameOf(chunk))) await this.open(chunk)
+  }
+
+  /** Returns the BLAKE3 of each stream's plaintext, by the stream's name. Throws DamagedChunkError. */
+  async digests() {
+    const [hash, digests] = [await hasher(), {}]
+    for (const [stream, name] of STREAMS.entries()) {
+      hash.begin()
+      for (const chunk of this.chunksOf(stream)) hash.update(await this.open(chunk))
+      digests[name] = hex(hash.end())
+    }
+    return digests
   }
 
   /** Reads, verifies and decrypts a chunk. It is hashed again, because the file may have changed since the verdict. */
