@@ -780,10 +780,11 @@ def parameter_sets(description: bytes) -> bytes:
 def video_samples(file: IO[bytes], zero: int) -> Iterator[Sample]:
     """Yield the video's samples, timed from `zero`."""
     previous = -1
-    for description, moof, content in fragments(file, VIDEO):
+    for number, (description, moof, content) in enumerate(fragments(file, VIDEO)):
         previous = max(decode_time(moof), previous + 1)
+        ticks = 48 * (previous - zero) if number else 0
         prefix = parameter_sets(description) if is_keyframe(moof) else b""
-        yield Sample(48 * (previous - zero), VIDEO, prefix + content, description, is_keyframe(moof))
+        yield Sample(ticks, VIDEO, prefix + content, description, is_keyframe(moof))
 
 
 def sound_samples(file: IO[bytes], zero: int) -> Iterator[Sample]:
@@ -805,10 +806,10 @@ def sound_samples(file: IO[bytes], zero: int) -> Iterator[Sample]:
 
 def track_box(track: Track) -> tuple[bytes, int]:
     """Return a track's `trak`, and its end in milliseconds."""
-    count, description, delay = len(track.sizes) // 4, track.first.description, track.first.ticks // 48
+    count, description = len(track.sizes) // 4, track.first.description
     if track.first.stream == VIDEO:
         end = track.last.ticks // 48 + 500
-        number, volume, scale, handler, length = 1, 0, 1000, b"vide", end - delay
+        number, volume, scale, handler, length = 1, 0, 1000, b"vide", end
         dimensions = description[48:50] + bytes(2) + description[50:52] + bytes(2)
         header, times = box("vmhd", 1, 0, 0), box("stts", 0, count, track.durations, 1, 500)
         keys = box("stss", 0, len(track.keys) // 4, track.keys)
@@ -825,8 +826,7 @@ def track_box(track: Track) -> tuple[bytes, int]:
         box("minf", header, box("dinf", box("dref", 0, 1, box("url ", 1))), tables),
     )
     head = box("tkhd", 0x01000003, bytes(16), number, 0, end.to_bytes(8), bytes(12), volume, MATRIX, dimensions)
-    edits = box("edts", box("elst", 0, 2, delay, 0xFFFFFFFF, 0x10000, length, 0, 0x10000)) if delay else b""
-    return box("trak", head, edits, media), end
+    return box("trak", head, media), end
 
 
 def compare_video(video: IO[bytes], streams: list[IO[bytes]]) -> None:
