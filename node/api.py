@@ -3,6 +3,7 @@
 from node.home.data_directory import Home
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.export import ExportRequest, ExportResult, export, preview_excerpt
+from node.proofs.free_text import FreeText, list_free_text
 from node.proofs.verify import VerifyRequest, VerifyResult, verify
 from node.sessions.recording.observer import RecordResult
 from node.sessions.recording.record import record
@@ -27,6 +28,7 @@ __all__ = [
     "ExcerptSelection",
     "ExportRequest",
     "ExportResult",
+    "FreeText",
     "Home",
     "IssuedInvitation",
     "RecordRequest",
@@ -38,6 +40,7 @@ __all__ = [
     "VerifyResult",
     "create_home",
     "export",
+    "list_free_text",
     "preview_excerpt",
     "read_policy",
     "record",

@@ -13,6 +13,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
 from node.proofs.excerpt_selection import ExcerptSelection
+from node.proofs.free_text import FreeText, free_text_in
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
@@ -20,6 +21,7 @@ from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import first_voters
 from node.text.console import shell_word
 from node.text.request_fields import check_choices, check_type
+from pipeline.exhibits.names import VIDEO
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.manifest import Opening
 from pipeline.proofs.remarks import Remarks
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from node.proofs.excerpt_plan import ExcerptPlan
     from node.sessions.export.playback import Recording
     from node.wallet.vault import Secrets
+    from pipeline.exhibits.files import Exhibit
 
 _PIECE: Final = 1 << 20
 
@@ -63,11 +66,13 @@ class ExportRequest:
     """Disclose only these spans. An excerpt is always playable, with a key of its own."""
     accept_limits: bool = False
     """Export an excerpt even if its preview lists `limits`."""
+    exhibit: bool = False
+    """Write a ZIP file with the playable proof, a page of facts, and the video and the trail, both unencrypted."""
 
     @property
     def is_playable(self) -> bool:
         """Whether the bundle includes the key to its content."""
-        return self.playable or bool(self.recipients) or self.excerpt is not None
+        return self.playable or self.exhibit or bool(self.recipients) or self.excerpt is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +100,10 @@ class ExportResult:
     """Whether the page contains a label or a bookmark."""
     excerpt: "ExcerptPlan | None" = None
     """What was disclosed, if the bundle is an excerpt."""
+    video_sha256: str | None = None
+    """The SHA-256 of an exhibit's video, in hex."""
+    free_text: tuple[FreeText, ...] = ()
+    """The text in the signed records that is not fixed wording. It can be read without a passphrase."""
 
 
 def export(
@@ -105,8 +114,9 @@ def export(
     Only a playable bundle and remarks need the node's `secrets`. Without them, the vault is unlocked as usual.
     """
     prepared, caller = _prepare(home, request, secrets)
-    opening = prepared.records.opening
-    plan = None
+    opening, manifest = prepared.records.opening, prepared.records.manifest
+    assert manifest is not None
+    plan = exhibit = None
     parts: Iterable[bytes]
     if request.excerpt is None:
         handover = _handover(caller, request, opening) if request.is_playable else None
@@ -114,6 +124,9 @@ def export(
     else:
         plan, file = _excerpt(caller, request, prepared, progress)
         parts, total = (bytes(file[at : at + _PIECE]) for at in range(0, len(file), _PIECE)), len(file)
+    if request.exhibit:
+        exhibit, parts = _exhibit(caller, prepared, plan, parts, progress)
+        total += exhibit.video.data_bytes
     remarks = _remarks(caller, opening, encrypted=request.is_playable) if request.remarks else None
     bundle, page = _file_names(request, total)
     with contextlib.ExitStack() as stack:
@@ -140,6 +153,8 @@ def export(
         fingerprint=fingerprint(opening.identity),
         has_remarks=remarks is not None and bool(remarks.encode()),
         excerpt=plan,
+        video_sha256=None if exhibit is None else exhibit.digests[VIDEO],
+        free_text=free_text_in(opening, manifest, prepared.deletion),
     )
 
 
@@ -199,8 +214,22 @@ def _excerpt(
     )
 
 
+def _exhibit(
+    caller: NodeCaller,
+    prepared: PreparedBundle,
+    plan: "ExcerptPlan | None",
+    proof: Iterable[bytes],
+    progress: StageProgress,
+) -> "tuple[Exhibit, Iterable[bytes]]":
+    from node.proofs.exhibits import prepare_exhibit, stream_exhibit  # loads the video code
+    from node.wallet.handover import own_session_secret
+
+    source = own_session_secret(caller.unlock(), prepared.records.opening) if plan is None else plan.content
+    exhibit = prepare_exhibit(prepared, source, progress)
+    return exhibit, stream_exhibit(exhibit, proof)
+
+
 def _check_request(request: ExportRequest) -> None:
-    check_choices("page", [request.page], ("beside", "embedded"))
     if request.excerpt is not None:
         check_type("excerpt", request.excerpt, ExcerptSelection)
         if request.with_chunks or request.remarks:
@@ -209,6 +238,13 @@ def _check_request(request: ExportRequest) -> None:
         raise UsageError("a bundle opens with a passphrase or with keys: remove --playable-passphrase-file or --to")
     if request.playable_passphrase_file is not None and not request.is_playable:
         raise UsageError("only a playable bundle has a passphrase: add --playable or remove --playable-passphrase-file")
+    _check_page(request)
+
+
+def _check_page(request: ExportRequest) -> None:
+    check_choices("page", [request.page], ("beside", "embedded"))
+    if request.exhibit and (request.page or request.remarks):
+        raise UsageError("an exhibit holds only what its proof proves: omit --page, --in-page and --remarks")
     if request.page == "embedded" and not is_page_name(str(request.out)):
         raise UsageError(
             f"browsers recognise a web page by its extension: use --out {shell_word(f'{request.out}.html')}"

@@ -246,7 +246,7 @@ class _Track:
         """Put the parameter sets before every keyframe and keep one sample entry. Decoders need nothing else."""
         samples = self.samples
         for epoch, after in itertools.zip_longest(samples.epochs, samples.epochs[1:]):
-            sets = _parameter_sets(epoch.entry)
+            sets = parameter_sets(epoch.entry)
             for number in samples.keys:
                 if epoch.first <= number and (after is None or number < after.first):
                     self._sets[number] = sets
@@ -416,7 +416,7 @@ def _numbers(values: Iterable[int], kind: str = "I") -> bytes:
     return column.tobytes()
 
 
-def _parameter_sets(entry: bytes) -> bytes:
+def parameter_sets(entry: bytes) -> bytes:
     """Return the parameter sets of an H.264 sample entry as length-prefixed NAL units."""
     at = entry.find(b"avcC", _AVCC_AT) + 4
     if at < _AVCC_AT or at + 6 > len(entry) or entry[at + 4] & 3 != 3:

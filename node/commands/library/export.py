@@ -10,9 +10,10 @@ from node.commands.library.excerpt_text import print_plan
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
-from node.proofs.excerpt_selection import ExcerptSelection, parse_span, split_spans
+from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
 from node.proofs.export import ExportRequest, ExportResult, export, is_page_name, preview_excerpt
-from node.sessions.export.coverage import Span, format_spans
+from node.proofs.free_text import FREE_TEXT_HEADING, list_free_text
+from node.sessions.export.coverage import format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
@@ -29,6 +30,7 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
         plan = preview_excerpt(home, request, secrets=secrets)
         session = plan.content.opening.session
         print_plan(plan, console)
+        _print_free_text(home, request, console)
         if args.dry_run:
             console.say("Nothing was written, because of --dry-run.")
             console.result({"session": session, "excerpt": plan.to_json(), "dry_run": True})
@@ -36,6 +38,8 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
         if plan.limits and not console.confirm("Export it with these limits?", "nothing was exported", yes=args.yes):
             return NO
         request = replace(request, session=session, accept_limits=True)
+    else:
+        _print_free_text(home, request, console)
     with progress_lines(console) as progress:
         result = export(home, request, secrets=secrets, progress=progress)
     if result.excerpt is not None:
@@ -44,13 +48,18 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
+def _print_free_text(home: Home, request: ExportRequest, console: Console) -> None:
+    if items := list_free_text(home, request.session):
+        console.say(FREE_TEXT_HEADING, *(f"  {item.place:<9}{item.text}" for item in items))
+
+
 def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
     excerpt = None
     if args.include or args.withhold:
         excerpt = ExcerptSelection(_parse_spans(*args.include), _parse_spans(*args.withhold))
     elif args.dry_run:
         raise UsageError("--dry-run previews an excerpt: add --include or --withhold")
-    has_passphrase = (args.playable or excerpt is not None) and not args.to
+    has_passphrase = (args.playable or args.exhibit or excerpt is not None) and not args.to
     if args.playable_passphrase_file is not None and not has_passphrase:  # released scripts may pass it always
         console.warn("--playable-passphrase-file is ignored: it applies only with --playable, and without --to.")
     return ExportRequest(
@@ -67,10 +76,11 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
         passphrase_file=args.passphrase_file,
         remarks=args.remarks,
         excerpt=excerpt,
+        exhibit=args.exhibit,
     )
 
 
-def _parse_spans(*options: str) -> tuple[Span, ...]:
+def _parse_spans(*options: str) -> tuple[ChosenSpan, ...]:
     """Parse the values of a repeated option. An empty one is refused, because it would select everything."""
     return tuple(parse_span(written) for text in options for written in split_spans(text) or [text])
 
@@ -96,7 +106,14 @@ def _require_out(args: argparse.Namespace) -> None:
 def _print_result(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
     _print_files(request, result, console)
     _print_contents(request, result, console)
-    _print_next_steps(request, result, home, console)
+    _print_verification(result, home, console)
+    if request.exhibit:
+        _print_exhibit_steps(request, result, console)
+    elif request.is_playable:
+        _print_playback(request, result, console)
+    if result.excerpt is not None:
+        console.say("Watch these spans before you send it: a secret may be on the screen outside the withheld times.")
+    console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")
     console.result(
         {
             "session": result.session,
@@ -113,6 +130,8 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
             "recipients": [*request.recipients],
             "fingerprint": result.fingerprint,
             "remarks": result.has_remarks,
+            "free_text": [item.to_json() for item in result.free_text],
+            **({"video_sha256": result.video_sha256} if request.exhibit else {}),
             **({} if result.excerpt is None else {"excerpt": result.excerpt.to_json()}),
         }
     )
@@ -123,12 +142,16 @@ def _print_files(request: ExportRequest, result: ExportResult, console: Console)
         console.warn(f"the manifest records damage, which `verify` will report: {damage}")
     for warning in result.warnings.timestamps:
         console.warn(warning)
-    if request.page != "embedded":
+    if request.exhibit:
+        warn_if_misnamed(console, result.bundle, "a ZIP file")
+    elif request.page != "embedded":
         advice = "export it with --in-page to get a web page" if is_page_name(result.bundle) else ""
         warn_if_misnamed(console, result.bundle, "a tar archive", advice)
     what = "with its chunks" if result.with_chunks else "without its chunks (--with-chunks adds them)"
     if result.deleted:
         what = "with the record of its deletion"
+    elif request.exhibit:
+        what = "as an exhibit" if result.excerpt is None else "as the exhibit of an excerpt"
     elif result.excerpt is not None:
         what = "as an excerpt"
     console.say(f"Exported session {result.session.hex()} {what}: {result.bundle}, {size(result.size)}.")
@@ -163,9 +186,12 @@ def _print_contents(request: ExportRequest, result: ExportResult, console: Conso
         console.say("The session has no label or bookmarks to include.")
 
 
-def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
-    bundle, page = result.bundle, result.page
-    source = shell_word(bundle) if result.excerpt is None else f"{shell_word(bundle)} --excerpt"
+def _source_arguments(result: ExportResult) -> str:
+    return shell_word(result.bundle) + ("" if result.excerpt is None else " --excerpt")
+
+
+def _print_verification(result: ExportResult, home: Home, console: Console) -> None:
+    bundle, page, source = result.bundle, result.page, _source_arguments(result)
     if page == bundle:
         console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
     if result.anchored:
@@ -176,21 +202,25 @@ def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, 
         console.say(f"To verify it: lucid-node verify {source}")
     if page is not None and page != bundle:
         console.say(f"Or open {page} in a browser and choose {Path(bundle).name} there. The page works offline.")
-    if request.is_playable:
-        keys = " or ".join(request.recipients)
-        who = f"The owner of {keys}" if keys else "Anyone with the bundle and its passphrase"
-        if result.excerpt is not None:
-            console.say(f"{who} can check and watch this excerpt, but cannot decrypt the rest:")
-        else:
-            console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
-        console.say(f"  lucid-node extract {source} --out video.mp4")
-        if result.excerpt is not None:
-            console.say(
-                "Watch these spans before you send it: a secret may be on the screen outside the withheld times."
-            )
-        if page is not None and not keys:
-            console.say("The page plays it too. Send the passphrase by another channel than the file.")
-    console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")
+
+
+def _print_playback(request: ExportRequest, result: ExportResult, console: Console) -> None:
+    keys = " or ".join(request.recipients)
+    who = f"The owner of {keys}" if keys else "Anyone with the bundle and its passphrase"
+    if result.excerpt is not None:
+        console.say(f"{who} can check and watch this excerpt, but cannot decrypt the rest:")
+    else:
+        console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
+    console.say(f"  lucid-node extract {_source_arguments(result)} --out video.mp4")
+    if result.page is not None and not keys:
+        console.say("The page plays it too. Send the passphrase by another channel than the file.")
+
+
+def _print_exhibit_steps(request: ExportRequest, result: ExportResult, console: Console) -> None:
+    needed = f"the keys of {' or '.join(request.recipients)}" if request.recipients else "the passphrase"
+    console.say(f"Comparing the video and the trail with the proof requires {needed}. The page to print is facts.html.")
+    console.say(f"SHA-256 of video.mp4: {result.video_sha256}")
+    console.warn(f"warning: the video and the trail are not encrypted: anyone who has {result.bundle} can see them")
 
 
 def define_export(parser: CommandParser) -> None:
@@ -209,13 +239,18 @@ def define_export(parser: CommandParser) -> None:
         ".tar; in a script it is refused, so use `--page` there. "
         "With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
         "`--include` and `--withhold` write an excerpt, which proves and plays only a part of the recording. Times are "
-        "those of the player, and cuts round inwards. An excerpt needs a passphrase or `--to`, like a playable bundle.",
+        "those of the player, or times of day with a zone, such as `14:05-14:10 UTC`. Cuts round inwards. "
+        "An excerpt needs a passphrase or `--to`, like a playable bundle.",
+        "`--exhibit` writes a session or an excerpt as one ZIP file for a court or a compliance team: an ordinary MP4, "
+        "the audit trail, the proof, the timestamps, their SHA-256 hashes and a printable page of facts. The video and "
+        "the trail are not encrypted. With the passphrase or key, `verify` proves that they are those of the proof.",
         examples=[
             "lucid-node export last --with-chunks --page --out proof.tar",
             "lucid-node export last --in-page --out proof.html",
             "lucid-node export last --in-page --playable --remarks --out review.html",
             "lucid-node export last --playable --out review.tar",
             "lucid-node export last --include 10:00-12:00 --in-page --out excerpt.html",
+            "lucid-node export last --exhibit --out exhibit.zip",
         ],
     )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
@@ -238,6 +273,11 @@ def define_export(parser: CommandParser) -> None:
         "--in-page", action="store_true", help="write a web page that contains the bundle and verifies it"
     )
     parser.add_argument(
+        "--exhibit",
+        action="store_true",
+        help="write a ZIP file with the unencrypted video and trail, their proof and a page of facts",
+    )
+    parser.add_argument(
         "--remarks",
         action="store_true",
         help="show the label and bookmarks on the page, as not proven; they are encrypted only with --playable",
@@ -258,7 +298,7 @@ def define_export(parser: CommandParser) -> None:
         help="encrypt the session key to this auditor's identity instead of a passphrase; can be repeated",
     )
     for *options, text in (
-        ("--include", "export an excerpt of this span, such as 10:00-12:00 or 55:00-end; can be repeated"),
+        ("--include", "export an excerpt of this span, such as 10:00-12:00 or '14:05-14:10 UTC'; can be repeated"),
         ("--withhold", "--exclude", "export an excerpt without this span; can be repeated"),
     ):
         parser.add_argument(*options, metavar="SPAN", type=_span, action="append", default=[], help=text)
@@ -268,4 +308,4 @@ def define_export(parser: CommandParser) -> None:
     parser.add_argument(
         "--yes", action="store_true", help="accept what the excerpt cannot prove or hide without asking"
     )
-    parser.keep_abbreviations("--in-page", "--with-chunks")
+    parser.keep_abbreviations("--exclude", "--in-page", "--with-chunks")

@@ -133,6 +133,8 @@ def _remarks(entry: AdminEntry, localizer: Localizer) -> Iterator[str]:
         yield _("The name was “{name}”.", name=details["name"])
     if "reason" in details:
         yield _("Reason: {reason}", reason=details["reason"])
+    if details.get("what") == "exhibit":
+        yield _("As an exhibit, with the unencrypted video")
     if "disclosed" in details:
         yield _("Disclosed: {spans}", spans=details["disclosed"].replace(" to ", "–"))
     if paths := re.findall(r"(?:^| )([a-z]+\.[a-z0-9_]+)(?==| |$)", details.get("changed", "")):

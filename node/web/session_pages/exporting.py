@@ -10,8 +10,11 @@ from fastapi.responses import Response, StreamingResponse
 from consensus.ids import SessionId
 from node.control.client import ask as ask_daemon
 from node.home.data_directory import Home
-from node.proofs.bundles import prepare_bundle
+from node.proofs.bundles import PreparedBundle, prepare_bundle
+from node.proofs.exhibits import prepare_exhibit, stream_exhibit
+from node.proofs.free_text import free_text_in
 from node.sessions.calls import BOOKMARKS, SessionArguments
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.file_names import export_name
 from node.sessions.export.proof_page import fits_in_page, stream_page_with, stream_zip, zip_with_page
 from node.sessions.keys.key_calls import HAND_OVER, HandOverArguments
@@ -37,6 +40,7 @@ from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.session_pages.chosen import Chosen, ChosenSessions, action_page
 from node.web.session_pages.descriptions import SessionTitle
 from pipeline.clock import wall_ms
+from pipeline.excerpts.content import Excerpt
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
 
@@ -60,10 +64,17 @@ async def show_exports(request: Request, ask: DaemonClientDep, chosen: Chosen) -
 def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
     with open_for_reading(home.records) as reader:
         records = [records_of(reader, SessionId(bytes.fromhex(session))) for session in chosen.ids]
+        free_text = [
+            item.text
+            for each in records
+            if each.manifest is not None
+            for item in free_text_in(each.opening, each.manifest, reader.get(DELETIONS, (each.opening.session,)))
+        ]
     return {
         "chosen": chosen,
         "size": sum(chunk.size for each in records for chunk in each.chunks),
         "fingerprints": [*dict.fromkeys(fingerprint(each.opening.identity) for each in records)],
+        "free_text": [*dict.fromkeys(free_text)],
         "warned": [(title, bundle_warnings(home, title.session)) for title in chosen.titles],
     }
 
@@ -73,9 +84,12 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
     dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), requires_login, logs("export playable file")],
 )
 async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: Chosen, sent: Form) -> Response:
-    """Stream the auditor's file that plays the recording once its passphrase is entered."""
+    """Stream the auditor's file that plays the recording once its passphrase is entered, or else an exhibit."""
     phrase = (await auditor_passphrase(request, sent)).decode()
-    files = [await ask.run_in_thread(_playable_file, title, phrase, bool(sent["remarks"])) for title in chosen.titles]
+    if sent["exhibit"]:
+        add_log_details(request, what="exhibit")
+    build = _exhibit_file if sent["exhibit"] else _playable_file
+    files = [await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])) for title in chosen.titles]
     return download(request, files, Scope.WATCH)
 
 
@@ -90,13 +104,30 @@ async def auditor_passphrase(request: Request, sent: Mapping[str, str]) -> bytes
 
 def _playable_file(home: Home, title: SessionTitle, phrase: str, with_remarks: bool) -> _File:
     """Return the file that plays a whole session."""
-    signed = ask_daemon(home.path, HAND_OVER, HandOverArguments(session=title.session, passphrase=phrase))
-    handover = bytes.fromhex(signed["handover"])
+    handover = _handover(home, title, phrase)
     prepared = prepare_bundle(home, title.session, with_chunks=True)
     prepared.check_chunks()  # a response that has started cannot report an error
     remarks = _remarks(home, title, session_secret(home, prepared.session)) if with_remarks else None
     stem = _stem(title, with_title=with_remarks)
     return auditor_file(stem, prepared.parts(handover), prepared.size(handover), remarks)
+
+
+def _exhibit_file(home: Home, title: SessionTitle, phrase: str, with_title: bool) -> _File:
+    """Return the exhibit of a whole session."""
+    handover = _handover(home, title, phrase)
+    prepared = prepare_bundle(home, title.session, with_chunks=True)
+    secret = session_secret(home, prepared.session)
+    return exhibit_file(_stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
+
+
+def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
+    signed = ask_daemon(home.path, HAND_OVER, HandOverArguments(session=title.session, passphrase=phrase))
+    return bytes.fromhex(signed["handover"])
+
+
+def exhibit_file(stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: Iterable[bytes]) -> _File:
+    """Return the ZIP file of an exhibit. Blocks, and raises the errors of `prepare_exhibit`."""
+    return _File(f"{stem}.zip", stream_exhibit(prepare_exhibit(prepared, source), proof))
 
 
 def auditor_file(stem: str, parts: Iterable[bytes], size: int, remarks: Remarks | None = None) -> _File:

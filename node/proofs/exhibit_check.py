@@ -1,0 +1,170 @@
+"""Verification of an exhibit: its proof is verified, and every other file is derived from it again and compared."""
+
+import hashlib
+import re
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from consensus.encoding import MalformedError
+from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
+from node.proofs.excerpt_reading import coverage_of
+from node.proofs.exhibit_input import GivenExhibit, GivenFile, open_exhibit, release_pages
+from node.proofs.exhibits import excerpt_content, session_content
+from node.proofs.progress import StageProgress
+from node.proofs.recordings import bundle_secret
+from node.sessions.export.verification import VerificationResult
+from pipeline.excerpts.container import is_excerpt, read_excerpt
+from pipeline.excerpts.content import open_excerpt
+from pipeline.exhibits.files import Exhibit, stamped_records, timestamp_files
+from pipeline.exhibits.names import PROOF, REQUIRED_FILES, VERSION, VERSION_NAME, VIDEO
+from pipeline.exhibits.texts import ExhibitContent
+from pipeline.proofs.archive import chunk_name, entries
+from pipeline.proofs.bundle import Fault, Verdict, verify_bundle
+from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.repacked import PackagingError
+from pipeline.sealing.restore import DamagedChunkError
+from pipeline.stream import Stream
+from pipeline.video.fmp4 import MalformedVideoError
+
+if TYPE_CHECKING:
+    from node.proofs.verify import VerifyRequest
+
+_PIECE: Final = 1 << 20
+_DIFFERS: Final = "it is not the one that follows from the proof: it was changed or swapped"
+_FOREIGN: Final = "it does not belong to the exhibit, or is in it twice"
+
+
+@dataclass(frozen=True, slots=True)
+class ExhibitVerdict:
+    """What became of the files beside an exhibit's proof. Their faults are among those of the proof."""
+
+    video_sha256: str | None = None
+    """The video's hash in hex, only if every file is that of the proof."""
+    not_compared: str | None = None
+    """Why the proof could not be decrypted, if that is why nothing was compared."""
+    problem: str | None = None
+    """Why the exhibit cannot be read."""
+    is_excerpt: bool = False
+
+    def to_json(self) -> dict[str, object]:
+        """Return the field `exhibit` of `verify --json`."""
+        matches = self.video_sha256 is not None
+        return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared}
+
+
+def verify_exhibit(
+    request: "VerifyRequest", home: Home, check_times: Callable[[Verdict], VerificationResult], progress: StageProgress
+) -> tuple[VerificationResult, ExhibitVerdict]:
+    """Verify an exhibit, which is valid only if all its files were compared. Blocks; raises CommandError."""
+    if request.seen or request.with_keys:
+        raise UsageError(f"{request.name} is an exhibit: unpack it, and use --seen and --with-keys on its {PROOF}")
+    try:
+        with open_exhibit(request.name) as given:
+            _check_version(given)
+            checks, verdict = _verify(given, request, home, check_times, progress)
+            return checks, replace(verdict, is_excerpt=is_excerpt(given.proof))
+    except PackagingError as error:
+        return check_times(Verdict((Fault("packaging", str(error)),))), ExhibitVerdict(problem=str(error))
+
+
+def _check_version(given: GivenExhibit) -> None:
+    if VERSION_NAME in given.files:
+        with given.files[VERSION_NAME].open() as file:
+            version = file.read(16)
+        if version != VERSION and re.fullmatch(rb"[1-9][0-9]*\n", version):
+            raise PackagingError(f"it is an exhibit of version {int(version)}: use a newer version of Lucid")
+
+
+def _verify(
+    given: GivenExhibit,
+    request: "VerifyRequest",
+    home: Home,
+    check_times: Callable[[Verdict], VerificationResult],
+    progress: StageProgress,
+) -> tuple[VerificationResult, ExhibitVerdict]:
+    def refused(*faults: Fault) -> VerificationResult:
+        return replace(checks, verdict=replace(checks.verdict, faults=faults))
+
+    sealed = read_excerpt(given.proof) if request.excerpt and is_excerpt(given.proof) else None
+    checks = check_times(sealed.records if sealed else _verify_proof(given))
+    records = checks.verdict
+    if faults := records.faults or _faults_in_names(given, records):
+        return refused(*faults), ExhibitVerdict()
+    if records.handover is None or not (sealed or records.with_chunks):
+        return refused(Fault(PROOF, "it does not contain the recording and its key")), ExhibitVerdict()
+    try:
+        secret = bundle_secret(records, request.name, home, request.passphrase_file)
+    except (UsageError, UnavailableError) as error:
+        fault = Fault("exhibit", f"the video, the trail and the page of facts were NOT compared: {error}")
+        return refused(fault), ExhibitVerdict(not_compared=str(error))
+    try:
+        excerpt = open_excerpt(sealed, secret) if sealed else None
+        content = excerpt_content(excerpt) if excerpt else _bundle_content(given.proof, records, secret)
+        expected = _derive_digests(given, content, records, progress)
+    except (MalformedError, DamagedChunkError) as error:
+        return refused(Fault(PROOF, str(error))), ExhibitVerdict()
+    except MalformedVideoError as error:
+        return refused(Fault(VIDEO, f"it does not follow from the proof: {error}")), ExhibitVerdict()
+    if differing := [name for name, digest in expected.items() if _digest(given.files[name]) != digest]:
+        return refused(*(Fault(name, _DIFFERS) for name in differing)), ExhibitVerdict()
+    return replace(checks, excerpt=coverage_of(excerpt) if excerpt else None), ExhibitVerdict(expected[VIDEO])
+
+
+def _verify_proof(given: GivenExhibit) -> Verdict:
+    def in_turn(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterator[Fault | None]:
+        for chunk in chunks:
+            release_pages(given.proof)
+            yield check(chunk)
+
+    if PROOF not in given.files:
+        return Verdict((Fault(PROOF, "it is missing"),))
+    return verify_bundle(given.proof, in_turn)
+
+
+def _faults_in_names(given: GivenExhibit, records: Verdict) -> tuple[Fault, ...]:
+    expected = {*REQUIRED_FILES, *timestamp_files(stamped_records(records))}
+    missing = [Fault(name, "it is missing") for name in sorted(expected - given.files.keys())]
+    added = [Fault(repr(name), _FOREIGN) for name in sorted([*given.others, *(given.files.keys() - expected)])]
+    return (*missing, *added)
+
+
+def _bundle_content(proof: memoryview, records: Verdict, secret: bytes) -> ExhibitContent:
+    sealed = {entry.name: entry.data for entry in entries(proof)}
+    return session_content(records, lambda chunk: sealed[chunk_name(chunk)], secret)
+
+
+def _derive_digests(
+    given: GivenExhibit, content: ExhibitContent, records: Verdict, progress: StageProgress
+) -> dict[str, str]:
+    """Return the SHA-256 that each file must have."""
+    video_bytes = given.files[VIDEO].size
+
+    def on_measured(done: int) -> None:
+        if done > video_bytes + _PIECE:  # a few signed bytes can stand for weeks of silence
+            raise MalformedVideoError("the proof's video is larger")
+        progress("read", min(done, video_bytes), video_bytes)
+
+    def read(stream: Stream) -> Iterator[bytes]:
+        for part in content.read(stream):
+            release_pages(given.proof)
+            yield part
+
+    exhibit = Exhibit(replace(content, read=read), stamped_records(records), on_measured)
+    proof = (bytes(given.proof[at : at + _PIECE]) for at in range(0, len(given.proof), _PIECE))
+    done, total = 0, sum(file.size for file in given.files.values())
+    for _, parts in exhibit.files(proof):
+        for part in parts:
+            done += len(part)
+            release_pages(given.proof)
+            progress("compared", min(done, total), total)
+    return exhibit.digests
+
+
+def _digest(file: GivenFile) -> str:
+    digest = hashlib.sha256()
+    with file.open() as opened:
+        while piece := opened.read(_PIECE):
+            digest.update(piece)
+    return digest.hexdigest()

@@ -1,0 +1,85 @@
+"""Assembly of the exhibit of a session or an excerpt, for a file or a download."""
+
+import contextlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from functools import partial
+
+from node.exits import CheckFailedError, UnavailableError
+from node.proofs.bundles import PreparedBundle
+from node.proofs.progress import StageProgress, no_progress
+from node.sessions.export.playback import Recording
+from node.sessions.export.proof_page import stream_zip
+from node.sessions.replicas.repair_client import repair_session
+from pipeline.excerpts.content import Excerpt
+from pipeline.exhibits.files import Exhibit, stamped_records
+from pipeline.exhibits.texts import ExhibitContent
+from pipeline.proofs.bundle import Verdict, verify
+from pipeline.proofs.manifest import Chunk, first_frame_time
+from pipeline.sealing.restore import DamagedChunkError, Repair
+from pipeline.stream import Stream
+from pipeline.video.fmp4 import MalformedVideoError
+
+
+def session_content(
+    records: Verdict, read: Callable[[Chunk], bytes | memoryview], secret: bytes, repair: Repair | None = None
+) -> ExhibitContent:
+    """Return the content of a whole session, given its valid records and access to its sealed chunks."""
+    opening, manifest = records.opening, records.manifest
+    assert opening is not None
+    assert manifest is not None
+    recording = Recording(opening, manifest.gaps, manifest.ended, records.chunks, records.heads, read, secret, repair)
+    origin = first_frame_time(opening, records.chunks)
+    return ExhibitContent(
+        opening, manifest, origin, lambda each: recording.plain(each) if each in opening.streams else ()
+    )
+
+
+def excerpt_content(excerpt: Excerpt) -> ExhibitContent:
+    """Return the content of an excerpt."""
+    disclosed = {stream: excerpt.spans(stream) for stream in Stream}
+    return ExhibitContent(excerpt.opening, excerpt.manifest, excerpt.origin, excerpt.parts, disclosed)
+
+
+def prepare_exhibit(
+    prepared: PreparedBundle, source: bytes | Excerpt, progress: StageProgress = no_progress
+) -> Exhibit:
+    """Read the content once, so that any error precedes the first byte. Blocks; raises CommandError.
+
+    `source` is the session's secret for a whole recording, or else the excerpt.
+    """
+    records = replace(verify(prepared.records.evidence(None)), timestamps=prepared.timestamps)
+    if records.faults:
+        raise CheckFailedError(
+            f"this session's records report damage ({records.faults[0].reason}), so its exhibit would not verify: "
+            "export its proof and its video separately"
+        )
+    if isinstance(source, Excerpt):
+        content = excerpt_content(source)
+    else:
+        chunks = prepared.local.open_chunks()
+        repair = partial(repair_session, prepared.local, prepared.session)
+        content = session_content(records, lambda chunk: chunks.read(chunk.file), source, repair)
+    total = sum(chunk.plain for chunk in records.chunks)
+    with _explained():
+        deque(content.read(Stream.AUDIT), maxlen=0)
+        return Exhibit(content, stamped_records(records), lambda done: progress("read", min(done, total), total))
+
+
+def stream_exhibit(exhibit: Exhibit, proof: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the ZIP file. `proof` is the playable bundle or the excerpt. Raises CommandError."""
+    with _explained():
+        yield from stream_zip(exhibit.files(proof))
+
+
+@contextlib.contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except MalformedVideoError as error:
+        raise UnavailableError(
+            f"no exhibit can be made of this recording, because {error}: export its proof and its video separately"
+        ) from error
+    except DamagedChunkError as error:
+        raise CheckFailedError(f"{error}; nothing was exported") from error

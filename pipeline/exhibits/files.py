@@ -1,0 +1,74 @@
+"""The files of an exhibit. Export writes them, and verification derives them again to compare their hashes."""
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+from consensus.records import unpack
+from pipeline.exhibits.names import FACTS, PROOF, READABLE_TRAIL, SUMS, TRAIL, VERSION, VERSION_NAME, VIDEO
+from pipeline.exhibits.texts import ExhibitContent, StampedRecord, facts_page, readable_trail
+from pipeline.exhibits.video import ExhibitVideo
+from pipeline.proofs.bundle import Verdict
+from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
+from pipeline.sealing.cut_points import unpadded_trail
+from pipeline.stream import Stream
+
+_ON_PAGE: Final = (VIDEO, READABLE_TRAIL, TRAIL, PROOF)
+
+
+class Exhibit:
+    """An exhibit whose files can be streamed."""
+
+    def __init__(
+        self, content: ExhibitContent, stamps: Sequence[StampedRecord], on_measured: Callable[[int], None]
+    ) -> None:
+        """Read the video and the sound once. Raises MalformedVideoError if the recording has no exhibit."""
+        self._content = content
+        self._stamps = stamps
+        self.video = ExhibitVideo(content.read, on_measured)
+        self.digests = dict[str, str]()
+        """The SHA-256 in hex of each file that `files` has produced."""
+
+    def files(self, proof: Iterable[bytes]) -> Iterator[tuple[str, Iterator[bytes]]]:
+        """Yield each file's path and parts. Read a file to its end before the next, which may state its hash."""
+        content = self._content
+        yield self._hashed(VERSION_NAME, [VERSION])
+        yield self._hashed(VIDEO, self.video.parts())
+        yield self._hashed(READABLE_TRAIL, readable_trail(content, self.video))
+        yield self._hashed(TRAIL, unpadded_trail(content.read(Stream.AUDIT)))
+        yield self._hashed(PROOF, proof)
+        for name, data in timestamp_files(self._stamps).items():
+            yield self._hashed(name, [data])
+        on_page = {name: self.digests[name] for name in _ON_PAGE}
+        yield self._hashed(FACTS, [facts_page(content, self.video, on_page, self._stamps)])
+        yield self._hashed(SUMS, [f"{digest}  {name}\n".encode() for name, digest in sorted(self.digests.items())])
+
+    def _hashed(self, name: str, parts: Iterable[bytes]) -> tuple[str, Iterator[bytes]]:
+        def passed_on() -> Iterator[bytes]:
+            digest = hashlib.sha256()
+            for part in parts:
+                digest.update(part)
+                yield part
+            self.digests[name] = digest.hexdigest()
+
+        return name, passed_on()
+
+
+def stamped_records(records: Verdict) -> list[StampedRecord]:
+    """Return the timestamps of a valid proof, each with the record that it covers."""
+    signed = SignedRecords(records.signed[0], records.heads, records.signed[1])
+    stamps = []
+    for number, token in enumerate(unpack(Timestamps, records.timestamps).tokens if records.timestamps else (), 1):
+        subject = Subject(token.kind, token.number)
+        stem = f"timestamps/{number}-{subject.name.replace(' ', '-')}"
+        stamps.append(StampedRecord(stem, token.response, signed.of(subject)))
+    return stamps
+
+
+def timestamp_files(stamps: Sequence[StampedRecord]) -> dict[str, bytes]:
+    """Return the two files of each timestamp, by path."""
+    return {
+        f"{stamp.stem}.{extension}": data
+        for stamp in stamps
+        for extension, data in (("tsr", stamp.response), ("cbor", stamp.record))
+    }

@@ -1,0 +1,236 @@
+"""The readable files of an exhibit: the trail and the page of facts.
+
+They depend on the proof alone: not on a language, a time zone, a trusted root or the wording of `verify`.
+"""
+
+import html
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from importlib.resources import files
+from string import Template
+from typing import Final, NamedTuple
+
+from pipeline.exhibits.video import ExhibitVideo, StreamReader
+from pipeline.proofs.fingerprint import fingerprint
+from pipeline.proofs.manifest import Closer, Manifest, Opening
+from pipeline.sealing.cut_points import unpadded_trail
+from pipeline.stream import Stream
+
+_PAGE: Final = files("pipeline.exhibits") / "facts.html"
+_ROWS_ON_PAGE: Final = 5
+_YEAR_10000_MS: Final = 253_402_300_800_000
+_KEY_DIGITS: Final = 16
+_INVISIBLE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Characters that could end a line, reorder it or control a terminal."""
+_STREAMS: Final = {Stream.VIDEO: "picture", Stream.SOUND: "sound", Stream.AUDIT: "trail"}
+_RECEIPTS: Final = {"seen", "received"}
+_EVENTS: Final = {
+    "key": "Keys pressed",
+    "button": "Mouse buttons pressed",
+    "focus": "Active window changed",
+    "clipboard": "Clipboard changed",
+    "program": "Program started",
+    "file": "File opened",
+    "dropped": "Events not recorded",
+    "start": "Trail started",
+    "end": "Trail ended",
+    "pause": "Recording paused",
+    "resume": "Recording resumed",
+    "gap": "Not recorded",
+    "clock": "Clock was set",
+    "rate": "Frame rate changed",
+    "breach": "Policy violated",
+    "arrive": "Invitation used",
+    "reused": "Used invitation refused",
+    "wait": "Guest waits",
+    "admit": "Guest admitted",
+    "guest": "Guest connected",
+    "left": "Guest disconnected",
+    "ended": "Guest refused or removed",
+    "point": "Guest pointed",
+    "ask": "Right requested",
+    "allow": "Right granted",
+    "deny": "Right revoked",
+    "name": "Guest gave a name (not verified)",
+    "chat": "Chat message",
+    "paste": "Pasted by a guest",
+    "copy": "Copied to guests",
+    "upload": "File sent by a guest",
+    "download": "File fetched by a guest",
+    "refused": "Transfer refused or unfinished",
+}
+_FIELDS: Final = {"n": "count", "m": "with Ctrl, Alt or Super", "w": "within ms", "node": "who", "digest": "BLAKE3"}
+
+
+@dataclass(frozen=True, slots=True)
+class ExhibitContent:
+    """The verified records and the plaintext from which an exhibit is made."""
+
+    opening: Opening
+    manifest: Manifest
+    origin: int
+    """The time of the recording's position 0:00."""
+    read: StreamReader
+    disclosed: Mapping[Stream, Sequence[tuple[int, int]]] | None = None
+    """For an excerpt, the spans of each stream in ms from `origin`."""
+
+
+class StampedRecord(NamedTuple):
+    """A timestamp of the exhibit. Its two files are `stem`.tsr and `stem`.cbor."""
+
+    stem: str
+    response: bytes
+    record: bytes
+
+
+def readable_trail(content: ExhibitContent, video: ExhibitVideo) -> Iterator[bytes]:
+    """Yield `trail.txt`."""
+    zero = content.opening.started + video.zero_ms
+    interruptions = [
+        f"{_utc(first)} to {_utc(last)}  {_position(first - zero)} to {_position(last - zero)}  "
+        f"{_STREAMS[stream]}: {cause}"
+        for first, last, stream, cause in _interruptions(content)
+    ]
+    head = [
+        f"Trail of session {content.opening.session.hex()}",
+        "Times are in UTC, by the recorder's own clock. Each is followed by its position in video.mp4.",
+        f"Guests are named by the first {_KEY_DIGITS} digits of their keys. trail.jsonl has the events as they were",
+        "recorded, with whole keys and with the guests' receipts for the frames that they got.",
+        "",
+        "INTERRUPTIONS",
+        *(interruptions or ["none"]),
+        "",
+        "EVENTS",
+    ]
+    yield "".join(f"{_visible(line)}\n" for line in head).encode()
+    for part in unpadded_trail(content.read(Stream.AUDIT)):
+        events = (_event(line, zero) for line in part.split(b"\n") if line)
+        yield "".join(f"{_visible(event)}\n" for event in events if event).encode()
+
+
+def _event(line: bytes, zero: int) -> str | None:
+    try:
+        match json.loads(line.decode()):
+            case {"k": str(kind)} if kind in _RECEIPTS:
+                return None
+            case {"k": str(kind), "t": int(at), **fields}:
+                if isinstance(fields.get("node"), str):
+                    fields["node"] = fields["node"][:_KEY_DIGITS]
+                details = "".join(
+                    f"  {_FIELDS.get(name, name)}: {json.dumps(value, ensure_ascii=False)}"
+                    for name, value in fields.items()
+                )
+                return f"{_utc(at)}  {_position(at - zero)}  {_EVENTS.get(kind, kind)}{details}"
+    except (ValueError, RecursionError):
+        pass  # the line is shown as it is
+    return f"Unreadable line: {line.decode('latin-1')}"
+
+
+def facts_page(
+    content: ExhibitContent, video: ExhibitVideo, digests: Mapping[str, str], stamps: Sequence[StampedRecord]
+) -> bytes:
+    """Return `facts.html`. `digests` has the SHA-256 of the files that it names. Raises MalformedError."""
+    opening, manifest = content.opening, content.manifest
+    zero = opening.started + video.zero_ms
+    is_excerpt = content.disclosed is not None
+    ending = "" if manifest.complete else f" It ended early: {_shortened(manifest.reason, 200)}"
+    if manifest.closer is not Closer.EPHEMERAL:
+        ending += " (Its length and its gaps were signed after the recorder had stopped.)"
+    resizes = f" Changes of size: {video.resizes}; some players stretch or stop at these." if video.resizes else ""
+    texts = {
+        "what": "an excerpt of a screen recording" if is_excerpt else "a screen recording in its full length",
+        "session": opening.session.hex(),
+        "started": _utc(opening.started),
+        "ended": _utc(manifest.ended),
+        "ending": ending,
+        "guests": str(len({guest.key for guest in manifest.participants})),
+        "fingerprint": fingerprint(opening.identity),
+        "signer": opening.identity.hex(),
+        "zero": _utc(zero),
+        "position": _position(zero - content.origin),
+        "length": _position(video.length_ms),
+        "picture": "{} by {} pixels, {} sound.".format(*video.first_size, "with" if video.has_sound else "without")
+        + resizes,
+        "withheld": " Nothing is proved about the withheld times." if is_excerpt else "",
+        "option": " --excerpt" if is_excerpt else "",
+    }
+    page = Template(_PAGE.read_text("utf-8")).substitute(
+        {name: _escaped(text) for name, text in texts.items()},
+        digests="\n".join(f"<tr><th>{name}<td><code>{digest}</code>" for name, digest in digests.items()),
+        interruptions=_interruption_list(content, zero, video.length_ms),
+        timestamps=_timestamp_step(stamps),
+    )
+    return page.encode()
+
+
+def _interruption_list(content: ExhibitContent, zero: int, length_ms: int) -> str:
+    every = _interruptions(content)
+    rows = []
+    for first, last, _, cause in [each for each in every if each[2] is Stream.VIDEO][:_ROWS_ON_PAGE]:
+        where = f"{_position(max(0, first - zero))} to {_position(min(length_ms, last - zero))}"
+        if last <= zero or first >= zero + length_ms - 1000:
+            where = f"{'Before' if last <= zero else 'After'} the video, for {_position(last - first)}"
+        rows.append(f"<b>{where}</b>: {_escaped(_shortened(cause, 100))}")
+    rows.append(f"Interruptions of picture, sound and trail, all listed at the top of trail.txt: {len(every)}.")
+    return "\n".join(f"<li>{row}" for row in rows)
+
+
+def _timestamp_step(stamps: Sequence[StampedRecord]) -> str:
+    if not stamps:
+        return "This exhibit has no timestamps from an independent authority."
+    from pipeline.proofs.rfc3161 import read_token  # loads the cryptography
+
+    stamp = next((each for each in stamps if each.stem.endswith("manifest")), stamps[-1])
+    issued_s = read_token(stamp.response, stamp.record).issued_s
+    subject = "the whole recording" if stamp.stem.endswith("manifest") else "only the start or a part of the recording"
+    return (
+        f"Check the timestamps ({len(stamps)}) with the root certificate of an authority that you trust. This one "
+        f"states that {subject} existed by {_utc(1000 * issued_s)} UTC:<br><code>openssl ts -verify "
+        f"-in {stamp.stem}.tsr -data {stamp.stem}.cbor -attime {issued_s} -CAfile ROOT.pem</code>"
+    )
+
+
+def _interruptions(content: ExhibitContent) -> list[tuple[int, int, Stream, str]]:
+    """Return the start, end, stream and cause of each withheld time, and of each gap that is not wholly withheld."""
+    origin, manifest = content.origin, content.manifest
+    rows = []
+    for stream in content.opening.streams:
+        gaps = [gap for gap in manifest.gaps if gap.stream is stream]
+        if content.disclosed is not None:
+            spans = [(origin + first, origin + last) for first, last in content.disclosed[stream]]
+            gaps = [gap for gap in gaps if any(gap.first < last and first < gap.last for first, last in spans)]
+            shown_until = origin
+            for first, last in [*spans, (manifest.ended, manifest.ended)]:
+                if shown_until < first:
+                    may_be_lost = first == manifest.ended and manifest.closer is not Closer.EPHEMERAL
+                    cause = "withheld, or not provable after a crash" if may_be_lost else "WITHHELD"
+                    rows.append((shown_until, first, stream, f"not in this excerpt: {cause}"))
+                shown_until = max(shown_until, last)
+        rows += [(gap.first, gap.last, stream, f"not recorded: {gap.reason}") for gap in gaps]
+    return sorted(rows)
+
+
+def _utc(ms: int) -> str:
+    if not 0 <= ms < _YEAR_10000_MS:
+        return f"{ms} ms after 1970"
+    return f"{datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=ms):%Y-%m-%d %H:%M:%S}"
+
+
+def _position(ms: int) -> str:
+    minutes, seconds = divmod(abs(ms) // 1000, 60)
+    return f"{'-' if ms <= -1000 else ''}{minutes // 60}:{minutes % 60:02}:{seconds:02}"
+
+
+def _shortened(text: str, length: int) -> str:
+    return text if len(text) <= length else f"{text[:length]}…"
+
+
+def _visible(text: str) -> str:
+    return _INVISIBLE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+
+
+def _escaped(text: str) -> str:
+    return html.escape(_visible(text))

@@ -1,0 +1,249 @@
+"""Exhibits through `export`, `verify` and `node.api`, and their files through the tools that a court has."""
+
+import hashlib
+import html
+import random
+import re
+import shutil
+import subprocess
+import sys
+import zipfile
+from dataclasses import replace
+from pathlib import Path
+
+import av
+import pytest
+import trio
+
+from node import api
+from node.cli import main
+from node.exits import UsageError
+from node.wallet.passphrases import unlock
+from pipeline.proofs import lucid_check
+from pipeline.sources import sound
+from pipeline.stream import Stream
+from pipeline.video import boxes
+from tests.node.command_line import home, passphrase, recorded, typed
+from tests.node.proofs.long_recordings import _store, markers, record_desktop
+from tests.pipeline.excerpts import HEADERS
+from tests.pipeline.sessions import STARTED, retold, seal, terms
+from tests.vectors.make_exhibit import DIRECTORY
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+pytestmark = pytest.mark.component
+SESSION, EXCERPT, PHRASE = DIRECTORY / "session.zip", DIRECTORY / "excerpt.zip", str(DIRECTORY / "passphrase")
+MATCH = "The video, the trail and the page of facts are those of the proof"
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch, passphrase):
+    monkeypatch.chdir(tmp_path)
+
+
+def files_of(name):
+    with zipfile.ZipFile(name) as archive:
+        return {path: archive.read(path) for path in archive.namelist()}
+
+
+def zipped(files, name="changed.zip"):
+    with zipfile.ZipFile(name, "w") as archive:
+        for path, data in files.items() if isinstance(files, dict) else files:
+            archive.writestr(path, data)
+    return name
+
+
+def with_new_sums(files):
+    """Return the files with their new hashes on the page of facts and in SHA256SUMS, as a forger would send them."""
+    files = dict(files)
+    for name, old in files_of(SESSION).items():
+        if name in files and "facts.html" in files:
+            hashes = (hashlib.sha256(data).hexdigest().encode() for data in (old, files[name]))
+            files["facts.html"] = files["facts.html"].replace(*hashes)
+    listed = sorted(files.keys() - {"SHA256SUMS"})
+    return files | {"SHA256SUMS": "".join(f"{hashlib.sha256(files[name]).hexdigest()}  {name}\n" for name in listed)}
+
+
+def verified(source, **fields):
+    request = api.VerifyRequest(source, **{"passphrase_file": PHRASE, "excerpt": True} | fields)
+    return api.verify(request, api.Home(Path("none")))
+
+
+def faulty_files(source):
+    result = verified(source)
+    assert (result.ok, result.valid, result.exhibit.video_sha256) == (False, False, None)
+    return {fault.part for fault in result.faults}
+
+
+def frames(name):
+    with av.open(name) as video:
+        return [(round(frame.time, 1), frame.width) for frame in video.decode(video=0)]
+
+
+@pytest.mark.parametrize(
+    ("vector", "digest"),
+    [
+        (SESSION, "b00c33d14e44c1866ad3e846f3a0164f4f2f9599946b3568c4e4ccb5b4346462"),
+        (EXCERPT, "6b3acad65b9f35a29bae1884a9f9aec71ac24981808d874ba61a493c478f28f9"),
+    ],
+    ids=["session", "excerpt"],
+)
+def test_golden_exhibits_follow_from_their_proofs(vector, digest):
+    result = verified(vector)
+    assert (result.ok, result.exhibit.video_sha256) == (True, digest)
+    checker = [sys.executable, lucid_check.__file__, vector, "--passphrase-file", PHRASE]
+    assert "those of the proof" in subprocess.run(checker, check=True, capture_output=True, text=True).stdout
+
+
+def test_ordinary_tools_check_and_play_the_files():
+    shutil.unpack_archive(SESSION, "out")
+    subprocess.run(["sha256sum", "--strict", "-c", "SHA256SUMS"], cwd="out", check=True, capture_output=True)
+    page = html.unescape(Path("out/facts.html").read_text())
+    command = re.search(r"openssl ts[^<]*", page)[0].replace("ROOT.pem", str(DIRECTORY / "root.pem"))
+    for words, code in (
+        (command, 0),
+        (command.replace("2-manifest", "1-head-0"), 0),
+        (command.replace("2-manifest.cbor", "1-head-0.cbor"), 1),
+    ):
+        assert subprocess.run(words.split(), cwd="out", capture_output=True, check=False).returncode == code
+    assert "<script" not in page
+    assert "<b>0:00:33 to 0:00:36</b>: not recorded: the screen was locked" in page
+    expected = [(half / 2, 160 if half < 30 else 192) for half in range(100) if not 66 <= half < 72]
+    assert frames("out/video.mp4") == expected
+    with av.open("out/video.mp4") as video:  # each frame of sound names the position at which it was recorded
+        delays = {
+            round(1000 * packet.pts * packet.time_base) - at
+            for packet in video.demux(audio=0)
+            for at in markers(Stream.SOUND, bytes(packet))
+        }
+    assert -50 <= min(delays) <= max(delays) <= 50
+
+
+def test_a_changed_swapped_missing_or_added_file_is_refused():
+    files, other = files_of(SESSION), files_of(EXCERPT)
+    for name in files.keys() - {"proof.tar", "SHA256SUMS"}:
+        changed = files[name][:-1] + bytes([files[name][-1] ^ 1])
+        assert name in faulty_files(zipped(with_new_sums(files | {name: changed})))
+    for name in ("video.mp4", "trail.txt", "trail.jsonl", "facts.html"):
+        assert name in faulty_files(zipped(with_new_sums(files | {name: other[name]})))
+    for name in files:
+        assert faulty_files(zipped({path: data for path, data in files.items() if path != name})) == {name}
+    for video in (b"", files["video.mp4"] + boxes.box(b"free", b"more")):
+        assert "video.mp4" in faulty_files(zipped(with_new_sums(files | {"video.mp4": video})))
+    assert faulty_files(zipped(files | {"SHA256SUMS": files["SHA256SUMS"] + b"\n"})) == {"SHA256SUMS"}
+    assert faulty_files(zipped(files | {"proof.tar": other["proof.tar"]}))
+    assert faulty_files(zipped(files | {"proof.tar": files["proof.tar"].replace(b"LUCD", b"LUCE")}))
+    assert faulty_files(zipped(with_new_sums(files | {"better.mp4": b""}))) == {"'better.mp4'"}
+    assert faulty_files(zipped([("./video.mp4", b"forged"), *files.items()])) == {"'video.mp4'"}
+    nested = [(f"case/{path}", data) for path, data in files.items()]
+    assert faulty_files(zipped([*nested, ("video.mp4", b"forged")])) == {"'video.mp4'"}
+
+
+def test_an_unpacked_or_repacked_exhibit_is_checked_too():
+    shutil.unpack_archive(SESSION, "case 7")
+    Path("case 7/.DS_Store").write_bytes(b"x")
+    assert verified("case 7").ok
+    assert verified(shutil.make_archive("again", "zip", ".", "case 7")).ok
+    Path("case 7/timestamps/link").symlink_to("..")
+    assert faulty_files("case 7") == {"'timestamps/link'"}
+    Path("case 7/timestamps/link").unlink()
+    Path("case 7/trail.txt").write_text("nothing happened")
+    assert faulty_files("case 7") == {"trail.txt"}
+
+
+def test_what_was_not_compared_gets_no_verdict(capsys):
+    files = files_of(SESSION)
+    damaged = Path(zipped(files, "damaged.zip"))
+    damaged.write_bytes(damaged.read_bytes().replace(b"mdat", b"mdau"))
+    key = ("--passphrase-file", PHRASE)
+    for words, start in (
+        ((SESSION,), "NOT CHECKED: the video, the trail and the page of facts in"),
+        ((EXCERPT, "--excerpt"), "NOT CHECKED: the video, the trail and the page of facts in"),
+        ((EXCERPT, *key), "NOT ACCEPTED: Excerpt."),
+        ((damaged, *key), "NOT CHECKED: damaged.zip cannot be unpacked"),
+        ((zipped(files | {"lucid-exhibit": b"2\n"}), *key), "NOT CHECKED: changed.zip cannot be unpacked: it is an ex"),
+    ):
+        assert main(["--home", "none", "verify", *map(str, words)]) == 1
+        printed = capsys.readouterr().out
+        assert (printed.startswith(start), "Intact" in printed, MATCH in printed) == (True, False, False), printed
+    result = verified(SESSION, passphrase_file=None)
+    assert (result.valid, result.ok, "requires a passphrase" in result.exhibit.not_compared) == (False, False, True)
+
+
+def test_export_writes_a_session_or_an_excerpt(home, typed, capsys):
+    made = record_desktop(seconds=40, home=api.Home(home), key_s=10, chunk_s=25, pause_s=(3, 5))
+    export = ["export", "last", "--exhibit", "--playable-passphrase-file", "passphrase", "--out", "exhibit.zip"]
+    assert main(["--home", str(home), *export]) == 0
+    printed = capsys.readouterr()
+    digest = hashlib.sha256(files_of("exhibit.zip")["video.mp4"]).hexdigest()
+    assert f"SHA-256 of video.mp4: {digest}" in printed.out
+    assert "the video and the trail are not encrypted" in printed.err
+    assert printed.out.index("the screen was locked") < printed.out.index("Exported session")
+    verify = ["verify", "exhibit.zip", "--passphrase-file", "passphrase", "--signer", made.opening.identity.hex()]
+    assert main(["--home", "none", *verify, "--require", "signer"]) == 0
+    assert f"{MATCH}.\n  video    SHA-256 {digest}" in capsys.readouterr().out
+    assert MATCH in files_of("exhibit.zip")["facts.html"].decode()
+
+    auditor = api.Home(Path("auditor"))
+    key = api.create_home(auditor, None).identity.public.hex()
+    code, result, _ = typed("export", "last", "--exhibit", "--include", "0:10-0:30", "--to", key, "--out", "part.zip")
+    checked = api.verify(api.VerifyRequest("part.zip", excerpt=True), auditor)
+    assert (code, checked.ok, checked.exhibit.video_sha256) == (0, True, result["video_sha256"])
+    assert f"encrypted for {key}" in verified("part.zip").exhibit.not_compared
+    files = files_of("part.zip")
+    for stream in Stream:
+        assert all(10_000 <= at < 30_000 for at in markers(stream, Path("part.zip").read_bytes()))
+    assert markers(Stream.VIDEO, files["video.mp4"]) == {*range(10_000, 30_000, 500)}
+    for side in (b"Before", b"After"):
+        assert b"<b>%s the video, for 0:00:10</b>: not in this excerpt: WITHHELD" % side in files["facts.html"]
+
+
+def test_a_recording_without_an_exhibit_writes_nothing(recorded, home, typed):
+    key = unlock(api.Home(home), None).identity.public.hex()
+    code, refusal, _ = typed("export", "last", "--exhibit", "--to", key, "--out", "exhibit.zip")
+    assert (code, refusal["error"].startswith("no exhibit can be made of this recording")) == (3, True)
+    with pytest.raises(UsageError, match="holds only what its proof proves"):
+        api.export(api.Home(home), api.ExportRequest(recorded, "exhibit.zip", exhibit=True, page="beside"))
+    assert not list(Path().glob("*exhibit*"))
+
+
+def store_synthetic(home, minutes):
+    """Store ten tiny frames a second and unbroken sound, in chunks of five minutes."""
+    rng = random.Random(minutes)
+    plain = {stream: [bytearray() for _ in range(minutes // 5)] for stream in Stream}
+    plain[Stream.VIDEO][0] += HEADERS[0]
+    plain[Stream.SOUND][0] += sound.segment_header()
+    for ms in range(0, minutes * 60_000, 100):
+        plain[Stream.VIDEO][ms // 300_000] += boxes.frame(1, ms, rng.randbytes(200), key=not ms % 30_000)
+        if not ms % 1000:
+            plain[Stream.AUDIT][ms // 300_000] += b'{"k":"key","t":%d}\n' % (STARTED + ms)
+    for ticks in range(0, minutes * 60 * sound.RATE, sound.FRAMES * sound.SAMPLES):
+        plain[Stream.SOUND][ticks // (300 * sound.RATE)] += sound.fragment(1, ticks, [b"sound"] * sound.FRAMES)
+    secrets = unlock(home, None)
+    params = terms(f"{minutes} minutes", streams=tuple(Stream))
+    opening = replace(params.opening, identity=secrets.identity.public)
+    secret = secrets.session_secret(opening.key_generation, opening.session)
+    made = seal(replace(params, opening=opening, identity=secrets.identity, secret=secret), plain)
+    made = retold(made, heads=[replace(head, tails=()) for head in made.heads], ended=STARTED + minutes * 60_000)
+    trio.run(_store, home, made)
+    return opening
+
+
+def peak_megabytes(*words):
+    """Run a command and return its peak RSS. `ru_maxrss` would include this process's."""
+    script = "import sys, node.cli; assert not node.cli.main(sys.argv[1:]); print(open('/proc/self/status').read())"
+    status = subprocess.run([sys.executable, "-c", script, *words], check=True, capture_output=True, text=True).stdout
+    return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) / 1024
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_eight_hours_need_no_more_memory_than_ten_minutes(home):
+    auditor = api.create_home(api.Home(Path("auditor")), None).identity.public.hex()  # argon2id would hide the rest
+    peaks = []
+    for minutes in (10, 480):
+        session = store_synthetic(api.Home(home), minutes).session.hex()
+        export = "export", session, "--exhibit", "--to", auditor, "--out", f"{minutes}.zip"
+        verify = "verify", f"{minutes}.zip"
+        peaks.append((peak_megabytes("--home", home, *export), peak_megabytes("--home", "auditor", *verify)))
+    print(f"peak MB of export and verify: {peaks}; the ZIP file has {Path('480.zip').stat().st_size} bytes")
+    assert all(long < short + 8 for short, long in zip(*peaks, strict=True))
