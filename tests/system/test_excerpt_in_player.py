@@ -7,6 +7,7 @@ import trio
 from hypercorn.config import Config
 from hypercorn.trio import serve
 
+from consensus.signing import KeyPair
 from node.web.middleware import SecurityMiddleware
 from tests.browser import browser, downloaded
 from tests.node.web.clients import PHRASE
@@ -16,6 +17,13 @@ from tests.system.accessibility import AXE, AXE_VIOLATIONS
 
 pytestmark = pytest.mark.system
 HEADLINE = "Excerpt: 1:00 to 1:10, 1:30 to 2:00 of 3:00"
+GUEST = KeyPair.from_seed(bytes(32))
+MARKS = "['include', 'withhold'].map(name => $('excerpt').elements[name].value)"
+
+
+async def check_marks(page, marks):
+    await until(page, "document.readyState === 'complete' && $('video').readyState")
+    assert await until(page, MARKS) == marks
 
 
 async def mark(page):
@@ -27,7 +35,20 @@ async def mark(page):
     await page.press("[data-marks=withhold]", label="End here")
     assert await until(page, "$('excerpt').elements.include.value") == "1:00-2:00"
     assert await until(page, "Math.round($('marked-withhold').getBBox().width)") == 10
-    await until(page, "!$('video').seeking")
+    marks = await until(page, MARKS)
+    await page.reload()
+    await check_marks(page, marks)
+    await page.press(label="Give a name")
+    await page.send("/names", name="x" * 300)
+    await until(page, "document.querySelector('form[action=\"/names\"] .refusal')?.innerText")
+    await check_marks(page, marks)
+    await page.send("/names", name="Private Name")
+    await page.says("Private Name")
+    await check_marks(page, marks)
+    await page.press(".heading a", label="Rename")
+    await page.press(label="Cancel")
+    await page.says("Preview the excerpt")
+    await check_marks(page, marks)
     await page.type("x")
     await page.press(label="Export")
     await page.says("is not a span")
@@ -53,7 +74,10 @@ async def test_an_excerpt_goes_from_the_player_to_the_auditor(tmp_path):
     config = Config()
     config.bind, config.loglevel = ["127.0.0.1:0"], "WARNING"
     async with browser("chromium", tmp_path) as page:
-        async with recorded(tmp_path / "home") as (client, accounts, session), trio.open_nursery() as nursery:
+        async with (
+            recorded(tmp_path / "home", guest=GUEST) as (client, accounts, session),
+            trio.open_nursery() as nursery,
+        ):
             (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
             await page.resize(1280, 1200)
             await page.show(f"{where}/link/{accounts.create_link('operator')}")
@@ -62,6 +86,7 @@ async def test_an_excerpt_goes_from_the_player_to_the_auditor(tmp_path):
             await page.show(where + session)
             await mark(page)
             await check_preview(page)
+            headline = await until(page, "document.querySelector('h1').innerText")
             fingerprint = await until(page, "document.querySelector('.fingerprint').innerText")
             await page.send(f"{session}/excerpt", passphrase=PHRASE, again=PHRASE)
             file = await downloaded(tmp_path, "* Excerpt.html")
@@ -71,7 +96,7 @@ async def test_an_excerpt_goes_from_the_player_to_the_auditor(tmp_path):
         await page.type(fingerprint)
         await page.says("The fingerprint matches")
         await unlock(page, PHRASE)
-        await page.says(f"{HEADLINE}, unchanged")
+        await page.says(f"{headline.replace('activity', 'audit trail')}, unchanged")
         await page.says("1:00 / 3:00")
         await page.press("#play")
         await until(page, "$('elapsed').innerText > '1:02'")

@@ -17,13 +17,14 @@ import trio.testing
 from PIL import Image, ImageDraw
 
 from consensus.ids import Millis
+from consensus.signing import KeyPair
 from node.home.data_directory import Home
 from node.sessions.export.playback import Recording
 from node.sessions.open_home import open_store
 from node.store.chunks.files import ChunkFiles
 from node.text.console import clock
 from node.wallet.passphrases import unlock
-from pipeline.proofs.manifest import sign
+from pipeline.proofs.manifest import Participant, Role, consent, sign
 from pipeline.sealing.chunk import Bounds
 from pipeline.sources import sound
 from pipeline.sources.activity.audit_buffer import line
@@ -31,7 +32,7 @@ from pipeline.stream import Fragment, Gap, Piece, Stream
 from pipeline.video import boxes
 from tests.node.sessions.stored_sessions import store_session
 from tests.pipeline.screencast import Screencast
-from tests.pipeline.sessions import STARTED, Disk, Made, inline, recording, terms
+from tests.pipeline.sessions import STARTED, Disk, Made, inline, recording, retold, terms
 
 FIRST_FRAME_MS: Final = 700
 """The time from the opening to the player's position 0:00."""
@@ -111,6 +112,7 @@ def record_desktop(
     pause_s: tuple[int, int] | None = None,
     events: Sequence[tuple[int, bytes]] = (),
     cut_points: bool = True,
+    guest: KeyPair | None = None,
 ) -> Made:
     """Record a clock, and store the session in `home`, whose keys must be unencrypted. Call it outside trio.
 
@@ -142,6 +144,12 @@ def record_desktop(
         run = partial(recording, params, disk.storage, sources, **({"cut_points": True} if cut_points else {}))
         trio.run(run, clock=trio.testing.MockClock(autojump_threshold=0))
     made = disk.ledger.made(params, disk.chunks)
+    if guest is not None:
+        opening = made.opening
+        signature = guest.sign("consent", opening.network, consent(opening.session, opening.policy, opening.started))
+        made = retold(
+            made, ended=made.manifest.ended, participants=(Participant(Role.CLIENT, guest.public, signature),)
+        )
     if home is not None:
         trio.run(_store, home, made)
     return made
