@@ -21,9 +21,7 @@ from pipeline.proofs.visit import is_visit_file
 OWN_LOG: Final = "log"
 _PROBE_BYTES: Final = 64 << 10
 _MAIL: Final = "it is an e-mail message or a web archive: save the attachment or the original file, and check that"
-_NOT_A_BUNDLE: Final = (
-    "it is not a proof bundle, or its start is damaged: ask for the file that `lucid-node export` wrote"
-)
+_NOT_A_BUNDLE: Final = "it is not a proof bundle, or its start is damaged: ask for the file as Lucid exported it"
 
 
 def names_visit_file(name: str) -> bool:

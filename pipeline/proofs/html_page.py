@@ -41,7 +41,7 @@ _SAVED_FRAME: Final = (
 _OTHER_CHARSET: Final = re.compile(rb"&(?!#39;)|charset(?!=[\"']?(?:utf-?(?:8|16)|unicode))", re.IGNORECASE)
 
 
-class Token(NamedTuple):
+class HtmlToken(NamedTuple):
     """A tag or a run of text."""
 
     name: bytes
@@ -81,7 +81,7 @@ def _as_utf8(data: memoryview) -> bytes:
     return bytes(data).removeprefix(codecs.BOM_UTF8)
 
 
-def tokens(text: bytes) -> Iterator[Token]:
+def tokens(text: bytes) -> Iterator[HtmlToken]:
     """Yield the tags and the text of a page, without comments. Raises PackagingError for other syntax."""
     _ensure(b"\0" not in text and b"\x1b" not in text)  # they let a browser choose another encoding
     at = 0
@@ -91,7 +91,7 @@ def tokens(text: bytes) -> Iterator[Token]:
             raise damaged("web page") if text.find(b">", at) < 0 else PackagingError(AMBIGUOUS)
         at = match.end()
         if match["text"]:
-            yield Token(b"", {}, match["text"], b"")
+            yield HtmlToken(b"", {}, match["text"], b"")
         elif match["name"]:
             name, content = match["name"].lower(), b""
             _ensure(name not in _OTHER_SYNTAX and not (name == b"meta" and _OTHER_CHARSET.search(match[0])))
@@ -101,7 +101,7 @@ def tokens(text: bytes) -> Iterator[Token]:
             elif name == b"lucid-page" and text.startswith(_SAVED_FRAME, at):
                 at += len(_SAVED_FRAME)
             pairs = reversed(_ATTRIBUTE.findall(match["attributes"]))  # of two with one name, the first counts
-            yield Token(name, {key.lower(): b"".join(value) for key, *value in pairs}, content, match[0])
+            yield HtmlToken(name, {key.lower(): b"".join(value) for key, *value in pairs}, content, match[0])
 
 
 def _raw_text(name: bytes, text: bytes, start: int) -> bytes:
@@ -117,7 +117,7 @@ def read_slots(data: memoryview) -> dict[str, bytes]:
     """Return the content of a page's slots by their IDs. Raises PackagingError."""
     text = page_text(data)
     _ensure(len(data) <= PAGE_BYTES and text.count(EMBEDDED_MARK) == 1)  # earlier readers take the first one
-    holders = list[Token]()
+    holders = list[HtmlToken]()
     for token in tokens(text):
         identifier = token.attributes.get(b"id", b"")
         _ensure(b"&" not in identifier)

@@ -13,7 +13,7 @@ from hashlib import sha256
 from importlib.resources import files
 from typing import Final, Literal
 
-from pipeline.proofs.html_page import SLOT, Token, page_text, read_slots, tokens
+from pipeline.proofs.html_page import SLOT, HtmlToken, page_text, read_slots, tokens
 from pipeline.proofs.repacked import PackagingError
 
 BANNER_CHARACTERS_MAX: Final = 600
@@ -74,7 +74,7 @@ def check_page(name: str, data: memoryview) -> PageCheck:
 
 def released_digests() -> dict[str, str]:
     """Return the version of each released page, by its digest."""
-    lines = (_FOLDER / "released.txt").read_text().splitlines()
+    lines = (_FOLDER / "released.txt").read_text(encoding="utf-8").splitlines()
     return {line.split()[0]: line.split()[1] for line in lines if not line.startswith("#")}
 
 
@@ -95,7 +95,7 @@ def page_digest(data: memoryview) -> tuple[str, str]:
     return digest.hexdigest(), " ".join(html.unescape(banner.decode(errors="replace")).split())
 
 
-def _mark_banner(page: Iterator[Token]) -> Iterator[tuple[Token, bool]]:
+def _mark_banner(page: Iterator[HtmlToken]) -> Iterator[tuple[HtmlToken, bool]]:
     """Yield each token, and whether it is plain text or formatting that is outside the page's own elements."""
     depth = elements = 0
     opened = list[bytes]()
@@ -116,10 +116,10 @@ def _mark_banner(page: Iterator[Token]) -> Iterator[tuple[Token, bool]]:
                 depth += -1 if token.name.startswith(b"/") else 1
             yield token, False
     for name in opened:  # an element that is left open would restyle the page, so it counts as a part of it
-        yield Token(name, {}, b"", b""), False
+        yield HtmlToken(name, {}, b"", b""), False
 
 
-def _is_plain(token: Token) -> bool:
+def _is_plain(token: HtmlToken) -> bool:
     declarations = token.attributes.get(b"style", b"").split(b";")
     return (
         token.name in _PLAIN_ELEMENTS
@@ -128,7 +128,7 @@ def _is_plain(token: Token) -> bool:
     )
 
 
-def _tag(token: Token) -> bytes:
+def _tag(token: HtmlToken) -> bytes:
     pairs = sorted(token.attributes.items())
     return b"<%s%s>" % (
         token.name,
@@ -140,9 +140,9 @@ def _requote(value: bytes) -> bytes:
     return value.replace(b'"', b"&quot;").replace(b"&#39;", b"'")
 
 
-def _is_implied(token: Token) -> bool:
+def _is_implied(token: HtmlToken) -> bool:
     return _IMPLIED.fullmatch(_tag(token)) is not None
 
 
-def _is_result(token: Token) -> bool:
+def _is_result(token: HtmlToken) -> bool:
     return token.attributes.get(b"id") == b"result" and b"hidden" not in token.attributes

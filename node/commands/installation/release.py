@@ -156,14 +156,19 @@ def _signers(args: argparse.Namespace) -> list[Any]:
     return [signer(one.identity_seed) for one in opened]
 
 
+def _page_files(folder: ReleaseRepository, names: dict[str, str]) -> dict[str, str]:
+    """Return the paths of the named pages by version, for the releases that have them."""
+    return {version: str(file) for version, name in names.items() if (file := folder.page(name)) is not None}
+
+
 def _print_repository(folder: ReleaseRepository, console: Console, **more: Sequence[str]) -> int:
     """Print the repository's releases, keys and missing signatures."""
     releases = folder.releases()
     missing = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
-    viewers = {release.version: file for release in releases if (file := folder.page(release.viewer))}
-    pages = {release.version: file for release in releases if (file := folder.page(release.auditor_page))}
+    viewers = _page_files(folder, {release.version: release.viewer for release in releases})
+    pages = _page_files(folder, {release.version: release.auditor_page for release in releases})
     for release in releases:
         spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in release.stages)
         console.say(
@@ -191,8 +196,8 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
             {"version": release.version, "number": release.number, "published": release.published}
             for release in releases
         ],
-        "viewers": {version: str(file) for version, file in viewers.items()},
-        "auditor_pages": {version: str(file) for version, file in pages.items()},
+        "viewers": viewers,
+        "auditor_pages": pages,
         "lacks": missing,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},
