@@ -16,8 +16,8 @@ import trio
 from blake3 import blake3
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from consensus.encoding import MalformedError
 from consensus.records import pack
+from node.proofs.excerpt_reading import coverage_of
 from node.sessions.export.proof_page import page_with
 from node.wallet.handover import to_identity
 from pipeline.excerpts.content import CLOSED_LATER
@@ -27,7 +27,6 @@ from pipeline.proofs.bundle import ONLY_EXCERPT, verify_bundle
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.handover_record import Handover
 from pipeline.proofs.manifest import Closer, Tail
-from pipeline.proofs.packaging import unpack_bundle
 from pipeline.proofs.timestamps import RecordKind, Timestamp, Timestamps
 from pipeline.sealing.seal import SessionKeys, seal_into
 from pipeline.stream import Stream
@@ -35,7 +34,7 @@ from tests.browser import Browser, browser
 from tests.page.build import NODE, PAGE
 from tests.page.in_browser import shows, unlock, until
 from tests.page.recordings import WIDE, padded_desktop
-from tests.page.verifiers import call_page
+from tests.page.verifiers import call_page, excerpt_verdict
 from tests.pipeline import excerpts
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.excerpts import PHRASE, Sample, altered, disclosures, resealed, sample
@@ -46,7 +45,7 @@ from tests.system.accessibility import AXE, AXE_VIOLATIONS
 from tests.system.scenes import LOWER, SCROLLED
 from tests.vectors.stored import FOLDER, vector
 
-HEADLINE = "Excerpt: 0:10 to 0:20, 0:40 to 0:50 of 1:00, unchanged"
+HEADLINE = "Excerpt: 0:10 to 0:20, 0:40 to 0:50 of 1:00 (2 s less sound, 11 s less audit trail), unchanged"
 VERIFY = """const phrase = new TextEncoder().encode(given.phrase)
 const text = atob(given.file), bytes = new Uint8Array(text.length)
 for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at)
@@ -58,36 +57,16 @@ for (const given of cases) console.log(Buffer.from(rootHash(...given)).toString(
 IS_COVERED = "getComputedStyle($('picture'), '::after').backgroundColor === 'rgb(0, 0, 0)'"
 
 
-def verdict_of_python(file: bytes) -> dict[str, Any]:
-    """Return what the page's `verifyExcerpt` must return."""
-    unpacked = unpack_bundle(memoryview(file))
-    if unpacked.problem:
-        return {"wrong": unpacked.problem}
-    try:
-        excerpt = excerpts.opened(bytes(unpacked.data))
-    except MalformedError as error:
-        return {"wrong": str(error)}
-    streams = {
-        stream.name.lower(): {
-            "spans": [list(span) for span in excerpt.spans(stream)],
-            "digest": blake3(b"".join(excerpt.parts(stream))).hexdigest(),
-        }
-        for stream in Stream
-    }
-    signer = excerpt.opening.identity.hex()
-    return {"signer": signer, "length_ms": excerpt.length_ms, "streams": streams, "not_proven": [*excerpt.not_proven]}
-
-
 def alterations(seeds: range) -> Iterator[tuple[str, bytes, dict[str, Any]]]:
     """Yield the kind of each alteration, the file and Python's verdict, which must accept nothing false."""
     for seed in seeds:
         original = sample(seed % 3, is_padded=seed % 5 > 0)
         kind, file = altered(original, random.Random(seed))
-        verdict = verdict_of_python(file)
+        verdict = excerpt_verdict(file)
         if "wrong" not in verdict and kind == "recut":
             check_is_true(original, file)
         elif "wrong" not in verdict:  # unpacking restores the order of the files
-            assert (kind, verdict) == ("swapped files", verdict_of_python(original.file))
+            assert (kind, verdict) == ("swapped files", excerpt_verdict(original.file))
         yield kind, file, verdict
 
 
@@ -153,7 +132,7 @@ def test_page_agrees_with_python_at_the_edges_of_the_format() -> None:
         altered(sample(), random.Random(579))[1],  # a malformed run, followed by a chunk without a proof
     ]
     verdicts = call_page("verifyExcerpt", [(file, PHRASE) for file in accepted + refused])
-    assert verdicts == [*map(verdict_of_python, accepted + refused)]
+    assert verdicts == [*map(excerpt_verdict, accepted + refused)]
     assert ["wrong" in verdict for verdict in verdicts] == [False] * len(accepted) + [True] * len(refused)
     assert CLOSED_LATER in verdicts[0]["not_proven"]
 
@@ -237,6 +216,29 @@ async def check_playing(page: Browser) -> None:
     await until(page, is_at_start)
 
 
+async def check_omissions(page: Browser, directory: Path) -> None:
+    """The page names a removed trail and the seconds before a crash as `verify` does."""
+    recorded = padded_desktop()
+    made = recorded.made
+    heads = [replace(head, at=made.opening.started + 55_000) for head in made.heads]
+    crashed = retold(made, heads=heads, closer=Closer.IDENTITY, complete=False, ended=made.manifest.ended)
+    unprovable = "Not provable, because the recorder stopped unexpectedly"
+    for last, picture in (
+        (30_100, f"Withheld: 0:30 to 0:55 (25 seconds). {unprovable}: 0:55 to 1:00 (5 seconds)."),
+        (50_100, f"{unprovable}: 0:50 to 1:00 (10 seconds)."),
+    ):
+        ranges = {stream: [(0, recorded.between(stream, 0, last)[1])] for stream in (Stream.VIDEO, Stream.SOUND)}
+        file = replace(recorded, made=crashed).export(ranges)
+        (directory / f"crashed-{last}.tar").write_bytes(file)
+        await page.choose("#file", directory / f"crashed-{last}.tar")
+        await unlock(page, PHRASE.decode())
+        await page.says(f"{coverage_of(excerpts.opened(file)).headline}, unchanged")
+        await page.says("no audit trail), unchanged")
+        await page.says(f"Picture: 0:00 to 0:{last // 1000}. {picture}")
+    await page.press("#position", across=0.95)
+    await until(page, f"$('gap').innerText.includes('{unprovable}') && {IS_COVERED}")
+
+
 async def check_whole_and_changed(page: Browser, directory: Path) -> None:
     chunk, disclosure = next(iter(disclosures(two_spans().file).items()))
     changed = resealed(two_spans(), {chunk: replace(disclosure, blocks=disclosure.blocks[::-1])})
@@ -309,6 +311,7 @@ async def test_page_proves_and_plays_an_excerpt(kind: str, tmp_path: Path, speak
         await check_report(page)
         assert await page.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
         await check_playing(page)
+        await check_omissions(page, tmp_path)
         await check_whole_and_changed(page, tmp_path)
         await check_independent_times(page, tmp_path)
         await check_agreement(range(40), page)
@@ -325,7 +328,9 @@ async def test_printed_german_report_names_the_excerpt_and_its_weakness(tmp_path
         await page.type(PHRASE.decode())
         await page.press("#unlock button")
         await page.emulate("light", "print")
-        await page.says("Auszug: 0:10 bis 0:29, 0:40 bis 0:49 von 1:00, unverändert")
+        await page.says(
+            "Auszug: 0:10 bis 0:29, 0:40 bis 0:49 von 1:00 (kein Ton, kein Aktivitätsprotokoll), unverändert"
+        )
         await page.says("Er beginnt nicht an einem Schnittpunkt")
         await page.says("Ton: nichts. Zurückgehalten: 0:00 bis 1:00")
         assert "unversehrt" not in (await page.text()).lower()

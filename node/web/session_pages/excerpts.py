@@ -37,7 +37,7 @@ from node.web.proofs import bundle_warnings
 from node.web.rendering import localizer_of, page
 from node.web.request_log import add_log_details, logs
 from node.web.session_pages.descriptions import titles_if_readable
-from node.web.session_pages.exporting import auditor_file, auditor_passphrase, download
+from node.web.session_pages.exporting import auditor_file, auditor_passphrase, download, exhibit_file
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.stream import Stream
 
@@ -167,7 +167,14 @@ async def export_excerpt(request: Request, ask: DaemonClientDep, session: str, s
     add_log_details(request, disclosed=format_spans(preview.plan.disclosed[Stream.VIDEO]))
     parts = (bytes(excerpt[start : start + PIECE_BYTES]) for start in range(0, len(excerpt), PIECE_BYTES))
     stem = export_name(preview.recording.opening.started, localizer_of(request).gettext("Excerpt"))
-    return download(request, [auditor_file(stem, parts, len(excerpt))], Scope.WATCH)
+    if not sent["exhibit"]:
+        return download(request, [auditor_file(stem, parts, len(excerpt))], Scope.WATCH)
+    add_log_details(request, what="exhibit")
+    session = preview.recording.opening.session.hex()
+    file = await ask.run_in_thread(
+        lambda home: exhibit_file(stem, prepare_bundle(home, session), preview.plan.content, parts)
+    )
+    return download(request, [file], Scope.WATCH)
 
 
 def _build(home: Home, preview: ExcerptPreview, phrase: bytes) -> memoryview:
