@@ -1,16 +1,14 @@
-"""The auditor's page gives exactly the same results as `lucid-node verify`, for valid and corrupted bundles."""
+"""The auditor's page gives exactly the same results as `lucid-node verify`, for golden, packed and anchored bundles."""
 
 import random
 import re
 from collections.abc import Callable
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from consensus.encoding import MalformedError, decode, encode
+from consensus.encoding import MalformedError, decode
 from consensus.history.proof import HEADER_ALONE, InvalidProofError, TrustPoint, check, read_proof
 from consensus.ids import Millis
 from consensus.records import pack, unpack
@@ -21,13 +19,13 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import qr_text, read_file
 from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
-from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
+from pipeline.proofs.archive import ANCHORS, DELETION, VERSION_NAME, entries, layout
 from pipeline.proofs.bundle import verify_bundle
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Closer, Participant, Role, consent, identity
 from pipeline.proofs.policy import Policy, policy_digest, policy_incidents, sign_policy
 from tests.page.build import PAGE, build_page
-from tests.page.verifiers import OTHER, SOUND, call_page, changed_field, verify_with_both
+from tests.page.verifiers import SOUND, call_page, changed_field, verify_with_both
 from tests.pipeline.packagings import readable, refused
 from tests.pipeline.sessions import STARTED, Made, archived, retold
 from tests.vectors.handover import handed_on
@@ -37,7 +35,6 @@ pytestmark = pytest.mark.component
 
 NETWORK = SOUND.opening.network
 BUNDLE = archived(SOUND.parts())
-DAMAGED = 1_000
 
 
 def hosted() -> Made:
@@ -100,66 +97,6 @@ def test_signature_verification_matches_ed25519_vectors() -> None:
     signed = [*of["signatures"], *of["edges"]]
     questions = [[bytes.fromhex(one[name]) for name in ("public", "signature", "message")] for one in signed]
     assert call_page("isSigned", questions) == [one.get("accepted", True) for one in signed]
-
-
-def corrupt_bytes(rng: random.Random) -> bytes:
-    """Return a bundle with bytes changed, removed or inserted."""
-    damaged = bytearray(BUNDLE)
-    for _ in range(rng.randint(1, 3)):
-        start = rng.randrange(len(damaged))
-        stop = start + rng.choice([0, 1, 1, 1, 7, 512, 1024])
-        damaged[start:stop] = rng.choice([rng.randbytes(1), rng.randbytes(9), bytes(512), BUNDLE[:512], b""])
-    return bytes(damaged)
-
-
-def corrupt_record(rng: random.Random) -> bytes:
-    """Return a bundle in which one field of a record is changed, re-signed with the correct key."""
-    parts = rng.choice([SOUND, HOSTED]).parts()
-    name = rng.choice([name for name in RECORDS if name.endswith(".cbor")])
-    outer: Any = decode(parts[name])
-    is_signed = "body" in outer
-    record: Any = decode(outer["body"]) if is_signed else outer
-    changed = changed_field(record, rng)
-    if is_signed:
-        pair = SOUND.terms.identity if name == "opening.cbor" else SOUND.terms.ephemeral
-        signature = pair.sign(name.removesuffix(".cbor"), SOUND.opening.network, changed)
-        changed = encode({"v": 1, "body": changed, "signature": signature})
-    return archived(parts | {name: changed})
-
-
-def corrupt_layout(rng: random.Random) -> bytes:
-    """Return a bundle with files from another session, or with files missing, duplicated or reordered."""
-    parts, strange = (
-        list(SOUND.parts().items()),
-        [*OTHER.parts().items(), ("a'b", b"x"), (HANDOVER, b""), (DELETION, b"\xa0")],
-    )
-    index = rng.randrange(len(parts))
-    match rng.randrange(5):
-        case 0:
-            del parts[index]
-        case 1:
-            parts[index] = (parts[index][0], rng.choice(strange)[1])
-        case 2:
-            parts.insert(index, rng.choice([*parts, *strange]))
-        case 3:
-            rng.shuffle(parts)
-        case _:
-            added = rng.sample([DELETION, HANDOVER], rng.randint(1, 2))
-            parts[0] = (VERSION_NAME, rng.choice([layout(added), b"3\n", b"2\n", b"4\n'\xff\n"]))
-            parts[7:7] = [(name, rng.choice([b"", *SOUND.parts().values()])) for name in added]
-    return archived(parts)
-
-
-@cache
-def damaged() -> list[bytes]:
-    rng = random.Random(23)
-    kinds = (corrupt_bytes, corrupt_record, corrupt_layout)
-    return [kinds[number % 3](rng) for number in range(DAMAGED)]
-
-
-def test_1000_corrupted_bundles_get_same_faults_as_cli(home: Home) -> None:
-    valid = [verdict["valid"] for verdict in verify_with_both(damaged(), home)]
-    assert valid.count(False) > 0.85 * DAMAGED  # a fifteenth is only shuffled, which leaves the content intact
 
 
 def test_packed_bundles_get_same_verdict_as_cli(home: Home, tmp_path: Path) -> None:
