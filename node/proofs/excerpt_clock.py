@@ -134,13 +134,13 @@ def parse_clock_span(text: str, start: str, end: str) -> ClockSpan | None:
 
 
 def _wall_time(edge: re.Match[str], other_zone: str) -> _WallTime:
-    hour = int(edge["hour"])
+    hours = int(edge["hour"])
     if edge["word"] in {"am", "pm"}:
-        if not 1 <= hour <= 12:
-            raise ValueError(hour)
-        hour = hour % 12 + 12 * (edge["word"] == "pm")
+        if not 1 <= hours <= 12:
+            raise ValueError(hours)
+        hours = hours % 12 + 12 * (edge["word"] == "pm")
     day = date.fromisoformat(edge["day"]) if edge["day"] else None
-    of_day = time.fromisoformat(f"{hour:02}{edge['rest']}")
+    of_day = time.fromisoformat(f"{hours:02}{edge['rest']}")
     return _WallTime(day, of_day, value_parsers.time_zone(edge["zone"] or other_zone))
 
 
