@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from pipeline.proofs import html_page, repacked
-from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, header, optional_files
+from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, excerpt_files, header, optional_files
 from pipeline.proofs.zip_directory import ZipMember, zip_members
 
 LAYERS_MAX: Final = 4
@@ -147,8 +147,10 @@ def _from_tar(data: memoryview, most: int, pages: list[Entry]) -> memoryview | E
         if _starts_as_bundle(data):
             return None  # nobody repacked it, so the verifier reports where it is damaged
         raise
-    if _starts_as_bundle(data) and optional_files(bytes(listed[0].data[:VERSION_READ])) is None:
-        return None  # the verifier reports the unknown layout
+    if _starts_as_bundle(data):
+        version = bytes(listed[0].data[:VERSION_READ])
+        if optional_files(version) is None and excerpt_files(version) is None:
+            return None  # the verifier reports the unknown layout
     files = repacked.by_name(listed)
     extracted = repacked.bundle_files(files)
     if extracted is None:

@@ -1,6 +1,6 @@
 // Unpacks a bundle from a ZIP file, gzip, another tar archive or a proof page. The rules, limits and messages are
 // those of pipeline/proofs/packaging.py.
-import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME, VERSION_READ } from "./archive.mjs"
+import { BLOCK, bytesOf, excerptFiles, header, optionalFiles, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, same } from "./cbor.mjs"
 import { embeddedText, hasScript, isPage } from "./html_page.mjs"
 import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
@@ -90,7 +90,8 @@ async function fromTar(data) {
     if (error instanceof PackagingError && isOriginal) return null // the verifier reports where it is damaged
     throw error
   }
-  if (isOriginal && optionalFiles(await bytesOf(listed[0].data.slice(0, VERSION_READ))) === null) return null
+  const version = isOriginal && (await bytesOf(listed[0].data.slice(0, VERSION_READ)))
+  if (version && optionalFiles(version) === null && !excerptFiles(version)) return null
   const files = byName(listed)
   const extracted = bundleFiles(files)
   if (!extracted) return onlyBundle(files)
