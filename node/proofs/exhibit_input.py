@@ -4,6 +4,7 @@ import contextlib
 import mmap
 import os
 import shutil
+import struct
 import tempfile
 import zipfile
 import zlib
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from node.exits import explain_os_errors
-from node.files.input_files import map_input
+from node.files.input_files import map_input, open_input
 from pipeline.exhibits.names import PROOF, REQUIRED_FILES, exhibit_directory
 from pipeline.proofs.archive import Entry
 from pipeline.proofs.packaging import GROWTH_MAX, SLACK_BYTES
@@ -22,6 +23,8 @@ from pipeline.proofs.repacked import PackagingError, by_name, damaged
 from pipeline.proofs.zip_directory import ZipMember, zip_members
 
 _NOTHING: Final = memoryview(b"")
+_FIELD: Final = struct.Struct("<HH")
+_UNICODE_PATH: Final = 0x7075
 
 
 class GivenFile(NamedTuple):
@@ -29,7 +32,7 @@ class GivenFile(NamedTuple):
 
     size: int
     open: Callable[[], contextlib.AbstractContextManager[IO[bytes]]]
-    """Raises PackagingError or OSError, also while the file is read."""
+    """Raises PackagingError or UnavailableError, also while the file is read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +82,7 @@ def _open_directory(directory: Path, stack: contextlib.ExitStack) -> GivenExhibi
         if not _normalised(name) or (path.is_dir() and not path.is_symlink() and os.access(path, os.R_OK)):
             continue
         if path.is_file():
-            files[name] = GivenFile(path.stat().st_size, partial(open, path, "rb"))
+            files[name] = GivenFile(path.stat().st_size, partial(open_input, path, "file"))
         else:
             others.append(name)
     proof = stack.enter_context(map_input(directory / PROOF)) if PROOF in files else _NOTHING
@@ -98,6 +101,7 @@ def _open_zip(name: str, stack: contextlib.ExitStack) -> GivenExhibit:
             others.append(path)
     with _zip_errors():
         archive = stack.enter_context(zipfile.ZipFile(name))
+    others += [info.filename for info in archive.infolist() if _has_second_name(info)]
     by_offset = {info.header_offset: info for info in archive.infolist()}
 
     @contextlib.contextmanager
@@ -117,6 +121,18 @@ def _open_zip(name: str, stack: contextlib.ExitStack) -> GivenExhibit:
             proof = memoryview(mmap.mmap(copy.fileno(), 0, access=mmap.ACCESS_READ)) if copy.tell() else _NOTHING
     files = {path: GivenFile(member.size, partial(opened, member)) for path, member in members.items()}
     return GivenExhibit(files, tuple(others), proof)
+
+
+def _has_second_name(info: zipfile.ZipInfo) -> bool:
+    """Return whether `unzip` would give a member another file name, which could replace a file that was compared."""
+    extra = info.extra
+    while len(extra) >= _FIELD.size:
+        kind, length = _FIELD.unpack_from(extra)
+        content, extra = extra[_FIELD.size :][:length], extra[_FIELD.size + length :]
+        name = content[5:].decode(errors="replace")  # after a version and a CRC
+        if kind == _UNICODE_PATH and name.rpartition("/")[2] != info.orig_filename.rpartition("/")[2]:
+            return True
+    return False
 
 
 @contextlib.contextmanager

@@ -116,7 +116,8 @@ def export(
     prepared, caller = _prepare(home, request, secrets)
     opening, manifest = prepared.records.opening, prepared.records.manifest
     assert manifest is not None
-    plan = exhibit = None
+    plan = None
+    exhibit = None
     parts: Iterable[bytes]
     if request.excerpt is None:
         handover = _handover(caller, request, opening) if request.is_playable else None

@@ -38,7 +38,7 @@ _PIECE: Final = 1 << 18
 _Pieces = list[bytes | IO[bytes]]
 
 
-class _Sample(NamedTuple):
+class _TimedSample(NamedTuple):
     ticks: int
     stream: Stream
     data: bytes
@@ -75,12 +75,12 @@ class ExhibitVideo:
     def parts(self) -> Iterator[bytes]:
         """Yield the file."""
         with ExitStack() as stack:
-            tracks = dict[Stream, _Track]()
+            tracks = dict[Stream, _TrackIndex]()
             pending = bytearray(_FTYP + _MDAT.pack(1, b"mdat", _MDAT.size + self.data_bytes))
             offset = len(pending)
             for sample in self._samples():
                 if sample.stream not in tracks:
-                    tracks[sample.stream] = _Track(sample, lambda: stack.enter_context(tempfile.TemporaryFile()))
+                    tracks[sample.stream] = _TrackIndex(sample, lambda: stack.enter_context(tempfile.TemporaryFile()))
                 tracks[sample.stream].add(sample, offset)
                 offset += len(sample.data)
                 pending += sample.data
@@ -98,7 +98,7 @@ class ExhibitVideo:
                     while data := piece.read(_PIECE):
                         yield data
 
-    def _samples(self) -> Iterator[_Sample]:
+    def _samples(self) -> Iterator[_TimedSample]:
         zero = self.zero_ms * _TICKS_PER_MS
         # The first frame also covers any sound before it, because players disagree about edit lists.
         frames = enumerate(_video_frames(self._read(Stream.VIDEO)))
@@ -138,7 +138,7 @@ def _description(moov: bytes) -> bytes:
     return inner
 
 
-def _video_frames(parts: Iterable[bytes]) -> Iterator[_Sample]:
+def _video_frames(parts: Iterable[bytes]) -> Iterator[_TimedSample]:
     """Yield the frames. Each keyframe carries its settings, because few players support a second sample entry."""
     ms = -1
     for description, moof, data in _fragments(Stream.VIDEO, parts):
@@ -150,21 +150,21 @@ def _video_frames(parts: Iterable[bytes]) -> Iterator[_Sample]:
             sets = parameter_sets(description[_ENTRY_AT:]) if is_key else b""
         except IndexError:
             raise MalformedVideoError("its track settings are truncated") from None
-        yield _Sample(ms * _TICKS_PER_MS, Stream.VIDEO, sets + data, description, is_key)
+        yield _TimedSample(ms * _TICKS_PER_MS, Stream.VIDEO, sets + data, description, is_key)
 
 
-def _sound_frames(parts: Iterable[bytes]) -> Iterator[_Sample]:
+def _sound_frames(parts: Iterable[bytes]) -> Iterator[_TimedSample]:
     for description, moof, data in _fragments(Stream.SOUND, parts):
         sizes = [size for (size,) in struct.iter_unpack(">I", moof[88:])]
         if sum(sizes) != len(data):
             raise MalformedVideoError("a fragment of its sound has the wrong size")
         ticks, at = time_of(moof), 0
         for size in sizes:
-            yield _Sample(ticks, Stream.SOUND, data[at : at + size], description)
+            yield _TimedSample(ticks, Stream.SOUND, data[at : at + size], description)
             ticks, at = ticks + _SOUND_FRAME_TICKS, at + size
 
 
-def _unbroken(frames: Iterable[_Sample], zero: int) -> Iterator[_Sample]:
+def _unbroken(frames: Iterable[_TimedSample], zero: int) -> Iterator[_TimedSample]:
     """Fill gaps with silence and drop frames that would be late, because browsers play sound back to back."""
     ticks = 0
     for frame in frames:
@@ -173,19 +173,19 @@ def _unbroken(frames: Iterable[_Sample], zero: int) -> Iterator[_Sample]:
             continue
         silence = repeat(_SILENCE, missing // _SOUND_FRAME_TICKS if missing > _DRIFT_TICKS else 0)
         for data in chain(silence, [frame.data]):
-            yield _Sample(ticks, Stream.SOUND, data, frame.description)
+            yield _TimedSample(ticks, Stream.SOUND, data, frame.description)
             ticks += _SOUND_FRAME_TICKS
 
 
-class _Track:
+class _TrackIndex:
     """The index of one track. Each sample is an MP4 chunk of its own."""
 
-    def __init__(self, first: _Sample, new_file: Callable[[], IO[bytes]]) -> None:
+    def __init__(self, first: _TimedSample, new_file: Callable[[], IO[bytes]]) -> None:
         self._first = first
         self._count = self._key_count = self._last_ms = 0
         self._durations, self._sizes, self._offsets, self._keys = (new_file() for _ in range(4))
 
-    def add(self, sample: _Sample, offset: int) -> None:
+    def add(self, sample: _TimedSample, offset: int) -> None:
         if sample.stream is Stream.VIDEO:
             ms = sample.ticks // _TICKS_PER_MS
             if self._count:
@@ -227,7 +227,7 @@ class _Track:
 
 def _nest(name: bytes, *parts: int | bytes | IO[bytes]) -> _Pieces:
     """Return a box like `box`, but leave the parts that are temporary files on disk."""
-    pieces = [part.to_bytes(4) if isinstance(part, int) else part for part in parts]
+    pieces: _Pieces = [part.to_bytes(4) if isinstance(part, int) else part for part in parts]
     size = 8 + sum(len(piece) if isinstance(piece, bytes) else piece.tell() for piece in pieces)
     if size >> 32:
         raise MalformedVideoError("it has too many frames for one MP4 file")

@@ -186,12 +186,9 @@ def _print_contents(request: ExportRequest, result: ExportResult, console: Conso
         console.say("The session has no label or bookmarks to include.")
 
 
-def _source_arguments(result: ExportResult) -> str:
-    return shell_word(result.bundle) + ("" if result.excerpt is None else " --excerpt")
-
-
 def _print_verification(result: ExportResult, home: Home, console: Console) -> None:
-    bundle, page, source = result.bundle, result.page, _source_arguments(result)
+    bundle, page = result.bundle, result.page
+    source = shell_word(bundle) if result.excerpt is None else f"{shell_word(bundle)} --excerpt"
     if page == bundle:
         console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
     if result.anchored:
@@ -211,7 +208,8 @@ def _print_playback(request: ExportRequest, result: ExportResult, console: Conso
         console.say(f"{who} can check and watch this excerpt, but cannot decrypt the rest:")
     else:
         console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
-    console.say(f"  lucid-node extract {_source_arguments(result)} --out video.mp4")
+    source = shell_word(result.bundle) if result.excerpt is None else f"{shell_word(result.bundle)} --excerpt"
+    console.say(f"  lucid-node extract {source} --out video.mp4")
     if result.page is not None and not keys:
         console.say("The page plays it too. Send the passphrase by another channel than the file.")
 

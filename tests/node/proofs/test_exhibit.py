@@ -5,9 +5,11 @@ import html
 import random
 import re
 import shutil
+import struct
 import subprocess
 import sys
 import zipfile
+import zlib
 from dataclasses import replace
 from pathlib import Path
 
@@ -134,6 +136,9 @@ def test_a_changed_swapped_missing_or_added_file_is_refused():
     assert faulty_files(zipped(files | {"proof.tar": files["proof.tar"].replace(b"LUCD", b"LUCE")}))
     assert faulty_files(zipped(with_new_sums(files | {"better.mp4": b""}))) == {"'better.mp4'"}
     assert faulty_files(zipped([("./video.mp4", b"forged"), *files.items()])) == {"'video.mp4'"}
+    renamed = zipfile.ZipInfo("._ignored")
+    renamed.extra = struct.pack("<HHBI9s", 0x7075, 14, 1, zlib.crc32(b"._ignored"), b"video.mp4")
+    assert faulty_files(zipped([*files.items(), (renamed, b"forged")]))
     nested = [(f"case/{path}", data) for path, data in files.items()]
     assert faulty_files(zipped([*nested, ("video.mp4", b"forged")])) == {"'video.mp4'"}
 

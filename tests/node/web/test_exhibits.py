@@ -1,6 +1,7 @@
 """Exhibits in the web UI."""
 
 import re
+from dataclasses import replace
 
 import pytest
 
@@ -9,8 +10,10 @@ from node.proofs.bundles import prepare_bundle
 from node.wallet.handover import passphrase_handover
 from node.wallet.passphrases import unlock
 from node.web.session_pages import exporting
+from tests.node.proofs import long_recordings
 from tests.node.web.clients import PHRASE, csrf_of, signed_in
 from tests.node.web.served_recording import recorded
+from tests.pipeline.sessions import terms
 
 pytestmark = pytest.mark.component
 
@@ -20,6 +23,11 @@ async def test_a_session_and_an_excerpt_download_as_exhibits(tmp_path, monkeypat
         opening = prepare_bundle(home, title.session).records.opening
         return passphrase_handover(unlock(home, None), opening, phrase.encode())
 
+    def terms_of_a_screen(*args, **options):  # the page offers no playable file of other data
+        params = terms(*args, **options)
+        return replace(params, opening=replace(params.opening, codec="H.264 in fragmented MP4"))
+
+    monkeypatch.setattr(long_recordings, "terms", terms_of_a_screen)
     monkeypatch.setattr(exporting, "_handover", hand_over)
     sent = {"passphrase": PHRASE, "again": PHRASE, "exhibit": "1"}
     async with recorded(tmp_path, seconds=30, key_s=10, pause_s=(3, 5)) as (client, accounts, session):
