@@ -21,7 +21,7 @@ async def saving_browser(kind: str, folder: Path) -> AsyncIterator[Window]:
 
 
 async def save_as(window: Window, copy: Path) -> bytes:
-    """Save the page, move it to `copy` in the browser's folder, and return it. The browser may write no other file."""
+    """Save the page, copy it to `copy` in the browser's folder, and return it. The browser may write no other file."""
     folder = copy.parent / "saved"
 
     async def is_accepted() -> bool:
@@ -35,9 +35,12 @@ async def save_as(window: Window, copy: Path) -> bytes:
             await window.xdotool("mousemove", "--window", dialog, x, y, "click", 1)
         return any(folder.glob("*.html"))
 
+    for earlier in folder.iterdir():  # only now, because Firefox recreates a file that vanishes as it finishes
+        earlier.unlink()
     await window.xdotool("key", "ctrl+s")
     await awaited("saved copy", is_accepted, pause_s=0.5)
     (saved,) = folder.glob("*.html")
     await awaited("end of the saved copy", lambda: saved.read_bytes().rstrip().endswith(b"</html>"))
     assert list(folder.iterdir()) == [saved]
-    return saved.rename(copy).read_bytes()
+    copy.write_bytes(content := saved.read_bytes())
+    return content

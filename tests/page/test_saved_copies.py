@@ -1,6 +1,7 @@
 """A copy of the auditor's page that a browser saved keeps the proof, verifies it again and discloses nothing."""
 
 import re
+import zlib
 from base64 import b64encode
 from functools import cache
 from pathlib import Path
@@ -49,11 +50,17 @@ async def confirm_and_unlock(window: Window) -> None:
     await window.page.says(LABEL)
 
 
+def count_sheets(pdf: bytes) -> int:
+    """Firefox lists the pages in compressed object streams."""
+    packed = re.findall(rb"/ObjStm.*?stream\n(.*?)endstream", pdf, re.DOTALL)
+    return len(re.findall(rb"/Type ?/Page\b", b"".join([pdf, *map(zlib.decompress, packed)])))
+
+
 async def check_printing(page: Browser) -> None:
     """Check that a printout has the whole report and trail, on as many sheets as they need."""
     printed = "document.querySelector('lucid-page').shadowRoot.getElementById('printed')"
     await page.run_outside(f"addEventListener('beforeprint', () => window.text = {printed}.innerText)")
-    sheets = len(re.findall(rb"/Type ?/Page\b", await page.print()))
+    sheets = count_sheets(await page.print())
     text = await page.run_outside("return window.text")
     assert [words for words in (CONFIRMED, "Merkle root", "step-450", LABEL) if words not in text] == []
     assert sheets > 10
@@ -108,7 +115,6 @@ async def test_copies_of_copies_play_and_notice_damage(kind: str, tmp_path: Path
 
         await page.press("#kept a")
         assert (await downloaded(tmp_path / "saved", "proof.tar")).read_bytes() == bundle()
-        (tmp_path / "saved" / "proof.tar").unlink()
 
         changed = bytearray(bundle())
         changed[len(changed) // 2] ^= 1
