@@ -85,9 +85,7 @@ JOB_OPTIONS: Final = (
     ),
     JobOption(
         "policy",
-        {
-            SHARE: "a policy that limits the guests, readable in every proof; see `lucid-node policy check FILE`"
-        },
+        {SHARE: "a policy that limits the guests, readable in every proof; see `lucid-node policy check FILE`"},
         description="For `share`: the path of a policy file.",
         metavar="FILE",
         parse=value_parsers.file_name,

@@ -52,7 +52,7 @@ def names_exhibit(name: str) -> bool:
     if not os.path.isfile(name):
         return False
     with map_input(name) as view, contextlib.suppress(PackagingError):  # unpacking a bundle reports the same problem
-        members = zip_members(view) if view[:4] == b"PK\3\4" else []
+        members = zip_members(view) if bytes(view[:4]) == b"PK\3\4" else []
         return exhibit_directory({path for member in members for path in _normalised(member.name)}) is not None
     return False
 

@@ -1,7 +1,6 @@
 """Assembly of the exhibit of a session or an excerpt, for a file or a download."""
 
 import contextlib
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
@@ -63,7 +62,8 @@ def prepare_exhibit(
         content = session_content(records, lambda chunk: chunks.read(chunk.file), source, repair)
     total = sum(chunk.plain for chunk in records.chunks)
     with _explained():
-        deque(content.read(Stream.AUDIT), maxlen=0)
+        for _ in content.read(Stream.AUDIT):  # a damaged trail is refused before anything is written
+            pass
         return Exhibit(content, stamped_records(records), lambda done: progress("read", min(done, total), total))
 
 

@@ -13,7 +13,7 @@ from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
 from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.stream import Stream
 
-_ON_PAGE: Final = (VIDEO, READABLE_TRAIL, TRAIL, PROOF)
+_HASHES_IN_FACTS: Final = (VIDEO, READABLE_TRAIL, TRAIL, PROOF)
 
 
 class Exhibit:
@@ -39,7 +39,7 @@ class Exhibit:
         yield self._hashed(PROOF, proof)
         for name, data in timestamp_files(self._stamps).items():
             yield self._hashed(name, [data])
-        on_page = {name: self.digests[name] for name in _ON_PAGE}
+        on_page = {name: self.digests[name] for name in _HASHES_IN_FACTS}
         yield self._hashed(FACTS, [facts_page(content, self.video, on_page, self._stamps)])
         yield self._hashed(SUMS, [f"{digest}  {name}\n".encode() for name, digest in sorted(self.digests.items())])
 

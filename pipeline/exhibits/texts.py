@@ -116,14 +116,17 @@ def _event(line: bytes, zero: int) -> str | None:
         match json.loads(line.decode()):
             case {"k": str(kind)} if kind in _RECEIPTS:
                 return None
-            case {"k": str(kind), "t": int(at), **fields}:
-                if isinstance(fields.get("node"), str):
-                    fields["node"] = fields["node"][:_KEY_DIGITS]
+            case {"k": str(kind), "t": int(at), **rest}:
+                fields = {str(name): value for name, value in rest.items()}
+                if isinstance(guest := fields.get("node"), str):
+                    fields["node"] = guest[:_KEY_DIGITS]
                 details = "".join(
                     f"  {_FIELDS.get(name, name)}: {json.dumps(value, ensure_ascii=False)}"
                     for name, value in fields.items()
                 )
                 return f"{_utc(at)}  {_position(at - zero)}  {_EVENTS.get(kind, kind)}{details}"
+            case _:
+                pass
     except (ValueError, RecursionError):
         pass  # the line is shown as it is
     return f"Unreadable line: {line.decode('latin-1')}"

@@ -1041,7 +1041,7 @@ def describe_content(result: Result) -> Iterator[str]:
     if "timestamps.cbor" in bundle.files:
         yield "Not checked: the timestamps; use `lucid-node verify`, or `openssl ts -verify` on an exhibit's files"
     if "anchors.cbor" in bundle.files:
-        yield "Not checked: the anchors on a network's chain; use `lucid-node verify --network`"
+        yield "Not checked: the anchors on a network's chain; use `lucid-node verify FILE --network NETWORK`"
     if bundle.manifest["participants"]:
         yield "Not checked: the guests' view receipts in the audit trail; use `lucid-node verify --seen`"
 

@@ -112,17 +112,7 @@ async def close(
         guests, by_link, notes = (), (), ()
         rest.incidents.append(new_note(now(), wording.GUESTS_UNREADABLE, damaging=True))
     chunks = order(rest.chunks)
-    lost = [
-        wording.CHUNK_LOST(chunk.stream, chunk.index)
-        for chunk in chunks
-        if not (chunk.plain or chunk.flags & Flags.LAST)
-    ]
-    rest.incidents += [new_note(now(), sentence, damaging=True) for sentence in lost]
-    if rest.untimed:
-        first = rest.untimed[0]
-        rest.incidents.append(new_note(now(), wording.UNTIMED(len(rest.untimed), first.stream, first.index)))
-    if (more := len(rest.incidents) - INCIDENTS_MAX) > 0:
-        rest.incidents[INCIDENTS_MAX:] = [new_note(now(), wording.MORE(more), damaging=True)]
+    _note_losses(chunks, rest, now)
     marks = [*map(_public_note, notes), *(link_guest_incident(key, opening.started) for key in by_link)]
     manifest = Manifest(
         session=opening.session,
@@ -283,6 +273,27 @@ def _contradicts_heads(heads: Sequence[Head], saved: journal.Recovered, keys: Se
     return any(len(saved.data) >= tail.size and not holds(tail, saved.data, keys) for tail in tails)
 
 
+def _note_losses(chunks: Sequence[Chunk], rest: _RecoveryState, now: Callable[[], Millis]) -> None:
+    """Add the incidents for lost and untimed chunks, and replace those beyond the manifest's limit by a count."""
+    for chunk in chunks:
+        if not (chunk.plain or chunk.flags & Flags.LAST):
+            rest.incidents.append(new_note(now(), wording.CHUNK_LOST(chunk.stream, chunk.index), damaging=True))
+    if rest.untimed:
+        first = rest.untimed[0]
+        rest.incidents.append(new_note(now(), wording.UNTIMED(len(rest.untimed), first.stream, first.index)))
+    if (more := len(rest.incidents) - INCIDENTS_MAX) > 0:
+        rest.incidents[INCIDENTS_MAX:] = [new_note(now(), wording.MORE(more), damaging=True)]
+
+
+def _journal_damage(
+    inspected: journal.Recovered, heads: Sequence[Head], keys: SessionKeys, *, is_sealed: bool
+) -> list[wording.Wording]:
+    damage = [public_part(sentence, wording.DAMAGED) for sentence in inspected.damage]
+    if not is_sealed and _contradicts_heads(heads, inspected, keys):
+        damage.append(wording.JOURNAL_DIFFERS(inspected.stream, inspected.index))
+    return damage
+
+
 async def _seal_rest(
     stream: Stream,
     journals: Sequence[tuple[Stream, int, Path]],
@@ -300,9 +311,7 @@ async def _seal_rest(
     for _, index, file in journals:
         inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if inspected.damage else []
-        damage = [public_part(sentence, wording.DAMAGED) for sentence in inspected.damage]
-        if index >= count and _contradicts_heads(heads, inspected, keys):
-            damage.append(wording.JOURNAL_DIFFERS(stream, index))
+        damage = _journal_damage(inspected, heads, keys, is_sealed=index < count)
         rest.incidents += [new_note(now(), sentence, damaging=True) for sentence in damage]
         if index >= count and (inspected.data or inspected.gaps):
             left[index] = inspected

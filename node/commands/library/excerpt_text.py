@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.proofs.excerpt_clock import format_times_of_day
 from node.sessions.export.coverage import ExcerptCoverage, format_spans
-from node.text.console import Console, format_count, format_time
+from node.text.console import Console, format_count, format_time, shell_word
 from pipeline.stream import Stream
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def _describe_dropped(dropped: "DroppedEvents") -> str:
     if dropped.suggestion is None:
         return f"{loss} No wider span helps without covering withheld or unprovable time."
     return (
-        f"{loss} To keep {dropped.regained} of {dropped.count}, add --include {dropped.suggestion}, "
+        f"{loss} To keep {dropped.regained} of {dropped.count}, add --include {shell_word(dropped.suggestion)}, "
         f"which also discloses {format_spans(dropped.added)}."
     )
 

@@ -229,18 +229,7 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    if not result.is_as_seen:
-        console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
-    failure = "the anchors are not verified" if checks.is_met else f"--require {checks.required} is not met"
-    if not checks.is_good:
-        console.say(f"NOT ACCEPTED: {failure}.")
-    if checks.times.contradictions:
-        console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
-    if (later := checks.times.ends_before) is not None:
-        console.say(
-            f"INCONSISTENT TIMES: the recording states that it ended before {later.subject.name}, which is dated "
-            f"{format_time(later.at)}. Do not rely on its end or its length."
-        )
+    _print_objections(result, console)
     is_page_suspect = result.page is not None and not result.page.is_released
     if is_page_suspect:
         _print_page(result, console)
@@ -269,6 +258,22 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"  proven: {plain_statement(shown, subject)}")
     for missing in checks.not_proven:
         console.say(f"  not proven: {plain_statement(missing, subject)}")
+
+
+def _print_objections(result: VerifyResult, console: Console) -> None:
+    checks = result.checks
+    if not result.is_as_seen:
+        console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
+    failure = "the anchors are not verified" if checks.is_met else f"--require {checks.required} is not met"
+    if not checks.is_good:
+        console.say(f"NOT ACCEPTED: {failure}.")
+    if checks.times.contradictions:
+        console.say("WRONG DATE: independent evidence contradicts the times that this recording states.")
+    if (later := checks.times.ends_before) is not None:
+        console.say(
+            f"INCONSISTENT TIMES: the recording states that it ended before {later.subject.name}, which is dated "
+            f"{format_time(later.at)}. Do not rely on its end or its length."
+        )
 
 
 def _print_extent(checks: VerificationResult, console: Console) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from Xlib import X, error
 from Xlib.ext import damage, ge, randr, xfixes, xinput
 
-from pipeline.proofs.wording import DISPLAY_GONE, MONITOR_OFF, WINDOW_CLOSED, WINDOW_HIDDEN
+from pipeline.proofs.wording import DISPLAY_GONE, MONITOR_OFF, WINDOW_CLOSED, WINDOW_HIDDEN, Wording
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import monitors, select_monitor
@@ -37,7 +37,7 @@ PICK_HINT: Final = "give --window without a title, and pick the window in the de
 class NoXServerError(NoDisplayError):
     """The X server is currently unavailable. It may return."""
 
-    wording = DISPLAY_GONE
+    wording: Wording | None = DISPLAY_GONE
 
 
 @dataclass(frozen=True, slots=True)
