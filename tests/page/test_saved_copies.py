@@ -108,7 +108,7 @@ async def test_copies_of_copies_play_and_notice_damage(kind: str, tmp_path: Path
         await confirm_and_unlock(window)
         await page.press("#play")
         await window.until("$('video').currentTime > 0.5")
-        await page.press("#enlarge")
+        await window.click("#enlarge")  # Firefox requires the window's real focus
         await window.until("document.fullscreenElement === $('stage')")
         await page.press("#enlarge")
         await window.until("!document.fullscreenElement")

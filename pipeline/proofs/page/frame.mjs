@@ -43,12 +43,13 @@ function printFromOutside(root, view) {
   addEventListener("afterprint", removeCopy)
 }
 
-/** Makes the report's links scroll. A frame would resolve their addresses against the file, and load that again. */
+/** Follows links without navigating the frame. The policy forbids that, and Firefox counts a download as a navigation. */
 export function followLinksInFrame() {
   document.addEventListener("click", (event) => {
-    const link = event.target.closest("a[href^='#']")
+    const link = event.target.closest("a[href]")
     if (!link) return
     event.preventDefault()
+    if (link.download) return parent.document.importNode(link).click()
     const target = document.querySelector(link.getAttribute("href"))
     target.scrollIntoView()
     target.focus({ preventScroll: true })
