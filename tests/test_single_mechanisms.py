@@ -23,7 +23,7 @@ RULES = {
     ),
     "enter a process with pipeline.programs.enter": (
         r'__name__ == "__main__":\n(?!(    os\.umask.*\n)?    enter\()',
-        PROGRAMS,
+        {*PROGRAMS, "pipeline/proofs/lucid_check.py"},  # the independent checker imports nothing of Lucid
         ['if __name__ == "__main__":\n    main()\n'],
     ),
     "leave the guard to the entry point, so that it is never installed in another's program": (
