@@ -68,6 +68,11 @@ class Release:
         """The name of the TUF target that holds the auditor's page without a session. It is derived like `viewer`."""
         return f"lucid-verify-{self.version}.html"
 
+    @property
+    def checker(self) -> str:
+        """The name of the TUF target that holds the independent checker. It is derived like `viewer`."""
+        return f"lucid-check-{self.version}.py"
+
     def turn(self, node: bytes) -> Millis | None:
         """Return when the rollout reaches a node, or None if it never does."""
         drawn = int.from_bytes(blake3(b"lucid/turn/v1" + self.version.encode() + node).digest()[:8], "big") % 100

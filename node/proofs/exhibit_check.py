@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 
 _PIECE: Final = 1 << 20
 _DIFFERS: Final = "it is not the one that follows from the proof: it was changed or swapped"
-_FOREIGN: Final = "it does not belong to the exhibit, or is in it twice"
+_FOREIGN: Final = "it does not belong to the exhibit, whose own files were not compared: move it out, and verify again"
+_REPEATED: Final = "the exhibit has two files of this name, so it is unclear which one counts: ask for the original"
+_PACKED: Final = "the exhibit is packed in another archive: unpack that, and verify the exhibit's ZIP file or directory"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class ExhibitVerdict:
     video_sha256: str | None = None
     """The video's hash in hex, only if every file is that of the proof."""
     not_compared: str | None = None
-    """Why the proof could not be decrypted, if that is why nothing was compared."""
+    """Why nothing was compared, if the proof could not be decrypted or the exhibit is in another archive."""
     problem: str | None = None
     """Why the exhibit cannot be read."""
     is_excerpt: bool = False
@@ -67,6 +69,17 @@ def verify_exhibit(
             return checks, replace(verdict, is_excerpt=is_excerpt(given.proof))
     except PackagingError as error:
         return check_times(Verdict((Fault("packaging", str(error)),))), ExhibitVerdict(problem=str(error))
+
+
+def refuse_packed_exhibit(
+    check_times: Callable[[Verdict], VerificationResult],
+) -> tuple[VerificationResult, ExhibitVerdict]:
+    """Return the result for an exhibit in another archive, which a verdict on its proof would seem to cover."""
+    return check_times(Verdict((_not_compared(_PACKED),))), ExhibitVerdict(not_compared=_PACKED)
+
+
+def _not_compared(reason: str) -> Fault:
+    return Fault("exhibit", f"the video, the trail and the page of facts were NOT compared: {reason}")
 
 
 def _check_version(given: GivenExhibit) -> None:
@@ -97,8 +110,7 @@ def _verify(
     try:
         secret = bundle_secret(records, request.name, home, request.passphrase_file)
     except (UsageError, UnavailableError) as error:
-        fault = Fault("exhibit", f"the video, the trail and the page of facts were NOT compared: {error}")
-        return refused(fault), ExhibitVerdict(not_compared=str(error))
+        return refused(_not_compared(str(error))), ExhibitVerdict(not_compared=str(error))
     try:
         excerpt = open_excerpt(sealed, secret) if sealed else None
         content = excerpt_content(excerpt) if excerpt else _bundle_content(given.proof, records, secret)
@@ -126,7 +138,9 @@ def _verify_proof(given: GivenExhibit) -> Verdict:
 def _faults_in_names(given: GivenExhibit, records: Verdict) -> tuple[Fault, ...]:
     expected = {*REQUIRED_FILES, *timestamp_files(stamped_records(records))}
     missing = [Fault(name, "it is missing") for name in sorted(expected - given.files.keys())]
-    added = [Fault(repr(name), _FOREIGN) for name in sorted([*given.others, *(given.files.keys() - expected)])]
+    repeated = {name for name in given.others if name.rpartition("/")[2] in given.files}
+    others = sorted([*given.others, *(given.files.keys() - expected)])
+    added = [Fault(repr(name), _REPEATED if name in repeated else _FOREIGN) for name in others]
     return (*missing, *added)
 
 

@@ -57,6 +57,12 @@ def names_exhibit(name: str) -> bool:
     return False
 
 
+def exhibit_around(name: str) -> str | None:
+    """Return the directory of the unpacked exhibit that a file is part of, if any."""
+    path = Path(name)
+    return str(path.parent) if path.name in REQUIRED_FILES and names_exhibit(str(path.parent)) else None
+
+
 @contextlib.contextmanager
 def open_exhibit(name: str) -> Iterator[GivenExhibit]:
     """Open what `names_exhibit` has recognised. Raises PackagingError, UnavailableError."""

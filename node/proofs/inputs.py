@@ -12,6 +12,7 @@ from node.exits import UnavailableError, reason
 from node.files.input_files import map_input, open_input
 from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix
+from pipeline.exhibits.names import PROOF, REQUIRED_FILES
 from pipeline.proofs.archive import VERSION_NAME
 from pipeline.proofs.delivery import STATEMENT_TAG
 from pipeline.proofs.html_page import has_script, is_mail
@@ -22,6 +23,7 @@ OWN_LOG: Final = "log"
 _PROBE_BYTES: Final = 64 << 10
 _MAIL: Final = "it is an e-mail message or a web archive: save the attachment or the original file, and check that"
 _NOT_A_BUNDLE: Final = "it is not a proof bundle, or its start is damaged: ask for the file as Lucid exported it"
+_PART_OF_EXHIBIT: Final = "it is one file of an exhibit, and holds no proof: verify the exhibit's ZIP file or directory"
 
 
 def names_visit_file(name: str) -> bool:
@@ -72,8 +74,14 @@ def open_bundle_file(name: str) -> Iterator[tuple[str, Unpacked]]:
             bundle = _unpack(name, stack.enter_context(map_input(name)))
             file = replace(bundle, pages=file.pages + bundle.pages)
         if file.problem is None and not starts_as_bundle(file):
-            file = replace(file, data=memoryview(b""), problem=_MAIL if is_mail(file.data) else _NOT_A_BUNDLE)
+            file = replace(file, data=memoryview(b""), problem=_why_no_bundle(name, file.data))
         yield name, file
+
+
+def _why_no_bundle(name: str, content: memoryview) -> str:
+    if Path(name).name in {*REQUIRED_FILES} - {PROOF}:
+        return _PART_OF_EXHIBIT
+    return _MAIL if is_mail(content) else _NOT_A_BUNDLE
 
 
 def _unpack(name: str, view: memoryview) -> Unpacked:

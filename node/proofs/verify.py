@@ -24,6 +24,7 @@ from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.text import value_parsers
 from node.text.request_fields import check_choices, check_field, check_type
+from pipeline.exhibits.names import exhibit_directory
 from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
 from pipeline.proofs.packaging import Unpacked
@@ -234,7 +235,12 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
         packaging = Packaging(request.name, (), exhibit.problem, exhibit.is_excerpt)
     elif Path(request.name).is_file():
         with open_bundle_file(request.name) as (name, file):
-            checks = check(file)
+            if exhibit_directory({*file.members, *file.others}) is None:
+                checks = check(file)
+            else:
+                from node.proofs.exhibit_check import refuse_packed_exhibit
+
+                checks, exhibit = refuse_packed_exhibit(check)
             is_excerpt = any(fault.reason == ONLY_EXCERPT for fault in checks.verdict.faults)
             if is_excerpt and request.excerpt:
                 checks = _verify_excerpt(file, request, home, check)

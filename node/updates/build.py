@@ -24,6 +24,7 @@ GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
 AT_ONCE: Final = 8
 VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
 AUDITOR_PAGE_IN_WHEEL: Final = "pipeline/proofs/page/verify.html"
+CHECKER_IN_WHEEL: Final = "pipeline/proofs/lucid_check.py"
 _ONLY_BELOW: Final = re.compile(r" ; python_full_version < '3\.(\d+)' +--")
 _PIP: Final = tuple(python_command("pip", "--disable-pip-version-check", "--no-input", "-q"))
 
@@ -78,7 +79,7 @@ def own_wheel(checkout: Path, into: Path) -> Path:
 
 
 def extract_page(wheel: Path, name: str, file: Path) -> Path:
-    """Copy a web page out of Lucid's wheel, so that both have the same bytes. Raises UnavailableError."""
+    """Copy a page or the checker out of Lucid's wheel, so that both have the same bytes. Raises UnavailableError."""
     with ZipFile(wheel) as archive:
         if name not in archive.namelist():
             raise UnavailableError(f"{wheel.name} does not contain {name}: restore it in the checkout")

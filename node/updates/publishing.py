@@ -104,6 +104,7 @@ def publish_release(
     pages = (
         build.extract_page(own, build.VIEWER_IN_WHEEL, cache / new.viewer),
         build.extract_page(own, build.AUDITOR_PAGE_IN_WHEEL, cache / new.auditor_page),
+        build.extract_page(own, build.CHECKER_IN_WHEEL, cache / new.checker),
     )
     folder.list_releases(lambda known: (new, *known), {*pages, *(file for files in houses.values() for file in files)})
     folder.sign(signers)

@@ -91,7 +91,7 @@ class ReleaseRepository:
         return () if target is None else unpack(Releases, self._file(target).read_bytes()).releases
 
     def page(self, name: str) -> Path | None:
-        """Return the file of a release's viewer or auditor's page, whose name starts with its SHA-256, if any."""
+        """Return the file of a release's page or checker, whose name starts with its SHA-256, if any."""
         target = self._next(Targets.type).signed.targets.get(name)
         return None if target is None else self._file(target)
 
@@ -109,7 +109,7 @@ class ReleaseRepository:
         made = self._next(Targets.type)
         listed = Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for release in listed.releases for each in release.wheelhouses for name in each.wheels}
-        used = needed | {name for release in listed.releases for name in (release.viewer, release.auditor_page)}
+        used = needed | {name for each in listed.releases for name in (each.viewer, each.auditor_page, each.checker)}
         known = {name: target for name, target in made.signed.targets.items() if name in used}
         for file in files:
             known[file.name] = self._add(file.name, file.read_bytes())

@@ -33,14 +33,18 @@ from dataclasses import dataclass, field
 from itertools import islice, pairwise
 from typing import IO, Any
 
-import cbor2
-import zstandard
-from blake3 import blake3
-from Crypto.Hash import keccak
-from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt as xchacha_decrypt
-from nacl.exceptions import CryptoError
-from nacl.pwhash import argon2id
-from nacl.signing import VerifyKey
+try:
+    import cbor2
+    import zstandard
+    from blake3 import blake3
+    from Crypto.Hash import keccak
+    from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt as xchacha_decrypt
+    from nacl.exceptions import CryptoError
+    from nacl.pwhash import argon2id
+    from nacl.signing import VerifyKey
+except ImportError as import_error:
+    print(f"NOT CHECKED: {import_error}: run `pip install blake3 cbor2 pycryptodome pynacl zstandard`")
+    sys.exit(3)
 
 Record = dict[str, Any]
 Rule = Callable[[Any], bool]

@@ -68,6 +68,8 @@ class Unpacked:
     """The path of the file that was taken from each archive, from the outside. These names are not signed."""
     pages: tuple[Entry, ...] = ()
     """The web pages that were around the bundle or beside it in an archive."""
+    others: tuple[str, ...] = ()
+    """The paths of the archives' other files."""
 
 
 def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
@@ -75,7 +77,8 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
     layers = list[str]()
     members = list[str]()
     pages = list[Entry]()
-    data = file
+    others = list[Entry]()
+    data, problem = file, None
     most = min(SLACK_BYTES, RECORD_GROWTH_MAX * len(file)) + GROWTH_MAX * len(file)
     try:
         while True:
@@ -83,7 +86,7 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
             if kind == "page":
                 pages.append(Entry(name, data))
             _refuse_if(kind != "page" and html_page.has_script(name, data), _DISGUISED)
-            if kind is None or (inner := _unwrap(kind, data, most, pages)) is None:
+            if kind is None or (inner := _unwrap(kind, data, most, others)) is None:
                 break
             _refuse_if("page" in layers, html_page.AMBIGUOUS)  # each release's page would unpack it by its own rules
             _refuse_if(len(layers) == LAYERS_MAX, f"it is packed more than {LAYERS_MAX} times: unpack it yourself")
@@ -94,8 +97,9 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
             else:
                 name, data = name.removesuffix(".gz") if kind == "gzip" else "", inner
     except repacked.PackagingError as error:
-        return Unpacked(memoryview(b""), tuple(layers), str(error), pages=tuple(pages))
-    return Unpacked(data, tuple(layers), members=tuple(members), pages=tuple(pages))
+        data, problem, members = memoryview(b""), str(error), []
+    pages += [other for other in others if html_page.is_page(other.data)]
+    return Unpacked(data, tuple(layers), problem, tuple(members), tuple(pages), tuple(other.name for other in others))
 
 
 def _refuse_if(condition: bool, problem: str) -> None:
@@ -120,27 +124,27 @@ def _kind_of(data: memoryview) -> str | None:
     return unsupported or ("page" if html_page.is_page(data) else None)
 
 
-def _unwrap(kind: str, data: memoryview, most: int, pages: list[Entry]) -> memoryview | Entry | None:
+def _unwrap(kind: str, data: memoryview, most: int, others: list[Entry]) -> memoryview | Entry | None:
     """Return the content or the chosen member of one container, or None if `data` is a bundle as Lucid writes it.
 
-    The other web pages in an archive are added to `pages`.
+    The other files of an archive are added to `others`.
     """
     match kind:
         case "tar":
-            return _from_tar(data, most, pages)
+            return _from_tar(data, most, others)
         case "gzip":
             return _spool(_inflate(data, "gzip file", wbits=31), most)
         case "zip":
             files = repacked.by_name(_zip_files(data, most))
             extracted = repacked.bundle_files(files)
-            return _only_bundle(files, pages) if extracted is None else _spool(repacked.encode_bundle(extracted), most)
+            return _only_bundle(files, others) if extracted is None else _spool(repacked.encode_bundle(extracted), most)
         case "page":
             return _from_page(data)
         case _:
             raise repacked.PackagingError(f"it is packed with {kind}: unpack it first")
 
 
-def _from_tar(data: memoryview, most: int, pages: list[Entry]) -> memoryview | Entry | None:
+def _from_tar(data: memoryview, most: int, others: list[Entry]) -> memoryview | Entry | None:
     try:
         listed = list(repacked.tar_files(data))
     except repacked.PackagingError:
@@ -154,7 +158,7 @@ def _from_tar(data: memoryview, most: int, pages: list[Entry]) -> memoryview | E
     files = repacked.by_name(listed)
     extracted = repacked.bundle_files(files)
     if extracted is None:
-        return _only_bundle(files, pages)
+        return _only_bundle(files, others)
     return None if repacked.is_encoded_as(data, extracted) else _spool(repacked.encode_bundle(extracted), most)
 
 
@@ -181,7 +185,7 @@ def _is_candidate(name: str, data: memoryview) -> bool:
     return True
 
 
-def _only_bundle(files: Mapping[str, memoryview], pages: list[Entry]) -> Entry:
+def _only_bundle(files: Mapping[str, memoryview], others: list[Entry]) -> Entry:
     """Return the one file that may hold a bundle."""
     bundles = [Entry(name, data) for name, data in files.items() if _is_candidate(name.lower(), data)]
     if not bundles:
@@ -190,7 +194,7 @@ def _only_bundle(files: Mapping[str, memoryview], pages: list[Entry]) -> Entry:
         raise repacked.PackagingError(
             "the archive contains several bundles or archives: unpack it, and check them one by one"
         )
-    pages += [Entry(name, data) for name, data in files.items() if name != bundles[0].name and html_page.is_page(data)]
+    others += [Entry(name, data) for name, data in files.items() if name != bundles[0].name]
     return bundles[0]
 
 

@@ -55,7 +55,11 @@ def test_verify_distinguishes_unchecked_wrong_and_trusted_signer(recorded, typed
         main(["--home", str(home), "verify", recorded, *options])
         assert capsys.readouterr().out.startswith(verdict)
     assert main(["--home", str(home), "verify", recorded, "--signer", wrong, "--require", "signer"]) == 1
-    assert f"fingerprint is {digits}, but you gave {wrong}." in capsys.readouterr().out
+    assert f"fingerprint is {digits}, but you gave {wrong}.\nOnly group 8 differs" in capsys.readouterr().out
+    for options in ([], ["--signer", "ab" * 32], ["--signer", digits[::-1]]):
+        main(["--home", str(home), "verify", recorded, *options])
+        printed = capsys.readouterr().out
+        assert (f"fingerprint is {digits}" in printed, "typing error" in printed) == (True, False)
     with pytest.raises(SystemExit):
         main(["--home", str(home), "verify", recorded, "--signer", digits[:-1]])
     assert "a fingerprint has 40 digits, but this has 39" in capsys.readouterr().err

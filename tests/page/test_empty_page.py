@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.sessions.export.proof_page import empty_page, page_with
+from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.packaging import EMBEDDED_MARK
 from tests.browser import Browser, browser
 from tests.page.build import ROOT
@@ -19,6 +20,8 @@ from tests.pipeline.visits import joined, visit
 
 pytestmark = pytest.mark.component
 
+ONLY_PROOF = "The proof is intact. The video beside it was NOT checked"
+OPENING = "return document.getElementById('opening').textContent"
 FOREIGN_SCRIPT = """const script = Object.assign(document.createElement('script'), {text: 'window.hasRun = true'})
 document.body.append(script)
 return window.hasRun ?? false"""
@@ -35,9 +38,11 @@ async def test_empty_page_opens_every_kind_of_proof(kind: str, tmp_path: Path) -
     bundle, video = archived(small().parts()), films.picture("64x48", 10, 1)
     files = {
         "proof.tar": (bundle, "Intact"),
+        "records.tar": (archived(small().records()), "Intact, but the signer is not confirmed. Records only"),
         "proof.html": (page_with([bundle]), "Intact"),
         "proof.zip": (zipped([("proof.tar", bundle)]), "Intact"),
-        "exhibit.zip": (zipped([("proof.tar", bundle), ("video.mp4", video)]), "Intact"),
+        "exhibit.zip": (zipped([("proof.tar", bundle), ("video.mp4", video)]), ONLY_PROOF),
+        "outer.zip": (zipped([("inner.zip", zipped([("proof.tar", bundle), ("video.mp4", video)]))]), ONLY_PROOF),
         "visit.mp4": (joined(visit()), "Intact"),
         "excerpt.html": (page_with([sample().file]), "Excerpt: its content has not been checked"),
         "video.mp4": (video, "Not checked"),
@@ -46,14 +51,23 @@ async def test_empty_page_opens_every_kind_of_proof(kind: str, tmp_path: Path) -
     (tmp_path / "empty.html").write_bytes(empty_page())
     async with browser(kind, tmp_path) as page:
         await page.show(tmp_path / "empty.html")
-        await page.says("Choose the proof bundle or visit file")
+        await page.says("Choose the file that you received")
         assert not await page.run(FOREIGN_SCRIPT)
         for name, (content, headline) in files.items():
             (file := tmp_path / name).write_bytes(content)
             await (drop(page, file) if kind == "chromium" else page.choose("#file", file))
             text = await wait_for_result(page, name)
             assert text.startswith(headline), name
-            assert ("were NOT compared" in text) == (name == "exhibit.zip")
+            assert "was changed" not in text
+            assert ("were NOT compared" in text) == (headline == ONLY_PROOF)
+            assert ("Rely only on what you see here" in await page.run(OPENING)) == name.endswith(".html")
+        await page.choose("#file", tmp_path / "exhibit.zip")
+        await wait_for_result(page, "exhibit.zip")
+        await page.press("#signer")
+        await page.type(fingerprint(small().opening.identity))
+        assert (await wait_for_result(page, "has the fingerprint that you entered")).startswith(ONLY_PROOF)
+        assert "Nothing has been changed" not in await page.run(OPENING)
+        assert await page.run("return document.getElementById('result').className") == "open"
 
 
 @pytest.mark.long

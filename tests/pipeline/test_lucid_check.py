@@ -87,6 +87,13 @@ def test_a_lone_copy_runs_and_imports_nothing_of_lucid(tmp_path):
     assert (done.returncode, done.stderr, done.stdout.splitlines()[0]) == (0, "", "INTACT")
 
 
+def test_a_missing_package_is_no_verdict():
+    command = [sys.executable, "-I", "-S", SOURCE, VECTORS / "session_v2/bundle.tar"]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    (line,) = done.stdout.splitlines()
+    assert (done.returncode, done.stderr, line.startswith("NOT CHECKED"), "pip install" in line) == (3, "", True, True)
+
+
 def test_the_report_has_the_fingerprint_and_names_what_was_not_checked(run):
     code, output = run((VECTORS / "anchored_v1/bundle.tar").read_bytes())
     assert code == 0

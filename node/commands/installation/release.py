@@ -169,16 +169,16 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
     root = folder.root
     viewers = _page_files(folder, {release.version: release.viewer for release in releases})
     pages = _page_files(folder, {release.version: release.auditor_page for release in releases})
+    checkers = _page_files(folder, {release.version: release.checker for release in releases})
     for release in releases:
         spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in release.stages)
         console.say(
             f"{release.version:<12} {format_time(release.published)}  {spread}; "
             f"{', '.join(each.platform for each in release.wheelhouses)}"
         )
-        if release.version in viewers:
-            console.say(f"  viewer     {viewers[release.version]}")
-        if release.version in pages:
-            console.say(f"  auditor    {pages[release.version]}")
+        for kind, files in (("viewer", viewers), ("auditor", pages), ("checker", checkers)):
+            if release.version in files:
+                console.say(f"  {kind:<10} {files[release.version]}")
     for role, held in root.roles.items():
         ids = ", ".join(each[:12] for each in held.keyids)
         console.say(
@@ -198,6 +198,7 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
         ],
         "viewers": viewers,
         "auditor_pages": pages,
+        "checkers": checkers,
         "lacks": missing,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},

@@ -14,6 +14,7 @@ from node.commands.storage.restore import fetch_session
 from node.exits import DONE, NO, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
+from node.proofs.exhibit_input import exhibit_around
 from node.proofs.inputs import names_admin_log, names_visit_file
 from node.proofs.verify import (
     Packaging,
@@ -30,7 +31,7 @@ from node.sessions.export.proof_page import empty_page
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
-from node.text.console import Console, format_count, format_time, size
+from node.text.console import Console, format_count, format_time, shell_word, size
 from pipeline.proofs.bundle import CHUNK_MISSING
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
@@ -67,6 +68,11 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         passphrase_file=args.passphrase_file,
     )
     needs_session = request.needs_session or args.from_network
+    if (exhibit := exhibit_around(args.what)) is not None:
+        console.warn(
+            f"{args.what} is only one file of an exhibit, so its video is NOT compared with its proof: "
+            f"to check all, run `lucid-node verify {shell_word(exhibit)}`"
+        )
     if names_admin_log(args.what):
         from node.commands.library.log_verdict import print_log_verdict  # only a log needs the log's modules
 

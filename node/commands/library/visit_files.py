@@ -1,6 +1,7 @@
 """The output of `verify` for a visit file: a guest's copy of what the owner of a desktop sent."""
 
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 
 from node.proofs.verify import VerifyRequest, VisitVerification
 from node.text.console import Console, size
@@ -42,12 +43,23 @@ def headline(request: VerifyRequest, signer: bytes, *, is_trusted: bool, failure
     if is_trusted:
         yield "Intact, and signed by the key that you trust."
     elif request.signer is None:
-        yield "Intact. The signer was not checked: name the key that you expect with --signer KEY."
+        yield (
+            f"Intact. The signer was not checked: their fingerprint is {fingerprint(signer)}. "
+            "Ask the owner for theirs, and give it with --signer."
+        )
     else:
         yield "DIFFERENT SIGNER: intact, but NOT signed by the key that you gave with --signer."
         yield f"The signer's fingerprint is {fingerprint(signer)}, but you gave {request.signer}."
+        if (group := _only_different_group(fingerprint(signer), request.signer)) is not None:
+            yield f"Only group {group} differs, which is probably a typing error: ask the owner to read it again."
         if "signer" not in request.require:
             yield "This alone does not change the exit code: add --require signer to exit with 1."
+
+
+def _only_different_group(actual: str, given: str) -> int | None:
+    pairs = enumerate(zip_longest(actual.split(), given.split()), 1)
+    different = [number for number, (one, other) in pairs if one != other]
+    return different[0] if len(different) == 1 else None
 
 
 def _print_details(verdict: VisitVerdict, not_proven: Sequence[str], console: Console) -> None:

@@ -15,7 +15,7 @@ const PIECE = 2 ** 22
 const COMPRESSED_PIECE = 2 ** 16
 const ARCHIVE_NAME = /\.(tar|tgz|gz|zip)$/
 const DOCUMENT_NAME = /\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)$/
-const EXHIBIT_FILE = /(lucid-exhibit|facts\.html|\.mp4)$/i
+const EXHIBIT_FILE = /(lucid-exhibit|facts\.html|trail\.jsonl|\.mp4)$/i
 const GZIP_HEADER = Uint8Array.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255)
 const CRC_TABLE = Int32Array.from({ length: 256 }, (_, value) => {
   for (let bit = 0; bit < 8; bit++) value = (value >>> 1) ^ (value & 1 ? 0xedb88320 : 0)

@@ -34,9 +34,10 @@ const titledList = (title, kind, sentences) => (sentences.length ? [section(titl
 const faultList = (faults) => titledList("faults", "bad", faults.map(({ chunk, part, reason }) => `${chunk ?? part}: ${reason}`))
 
 /** Returns the tone for a valid file, and the names of the headline, its explanation and the note on what was typed. */
-function judge(signer, expected) {
-  if (!expected) return ["open", "unconfirmed", "unknown"]
-  return [signer, fingerprint(signer)].includes(expected) ? ["good", "confirmed", "trusted", "matches"] : ["bad", "wrongSigner", "otherSigner", "differs"]
+function judge(signer, expected, isOnlyProof = false) {
+  if (!expected) return isOnlyProof ? ["open", "proofIntact", "excerptUnconfirmed"] : ["open", "unconfirmed", "unknown"]
+  if (![signer, fingerprint(signer)].includes(expected)) return ["bad", "wrongSigner", "otherSigner", "differs"]
+  return isOnlyProof ? ["good", "proofIntact", "excerptConfirmed", "matches"] : ["good", "confirmed", "trusted", "matches"]
 }
 
 /** Shows only the fingerprint that was entered, so that nobody confirms the file by copying from it. */
@@ -49,7 +50,7 @@ function whoRecorded(signer, expected, title) {
 
 function source({ name, layers, members = [] }) {
   const inside = members.length ? [paragraph(plainText(label("member", members.map((one) => JSON.stringify(one)).join(" → "))), "dim")] : []
-  const packed = layers.includes("page") ? [paragraph(label("pageOnly"), "dim")] : layers.length ? [paragraph(label("unpacked"), "dim")] : []
+  const packed = layers.some((layer) => layer !== "page") ? [paragraph(label("unpacked"), "dim")] : []
   return [paragraph(label("checked", name, formatTime(Date.now())), "dim"), ...inside, ...packed]
 }
 
@@ -184,27 +185,29 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
     const { problem, detail } = file.failure
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
-  if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file), ...faultList(found.faults))
+  if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file))
   if (!found.valid) return brief("bad", "damaged", paragraph(label("damagedWhy")), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
   numberGuests(everyone)
-  const [tone, heading, why, match] = judge(found.signer, expected)
+  const [tone, heading, why, match] = judge(found.signer, expected, file.isInExhibit && !isExcerpt)
   const isTrusted = tone === "good"
   const isMisdated = found.times.contradictions.length > 0
   const [headline, ...explanation] = isExcerpt
     ? [...excerptVerdict(excerpt, heading, isPlayable(verdict)), ...(verdict.manifest.gaps.length ? [gapSummary(verdict.manifest)] : [])]
     : [label(isMisdated && tone !== "bad" ? "misdated" : heading), label(why), completeness(verdict, trail)]
+  const unchecked = [file.isInExhibit && "inExhibit", file.layers.includes("page") && "pageOnly"].filter(Boolean).map((name) => ["open", label(name)])
   const timeNotices = [isMisdated && "misdatedWhy", found.times.ends_before && "inconsistentTimes"].filter(Boolean).map((name) => label(name))
   const summary = [...timeNotices, ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
   if (tailsMatch) changes.push(["good", label("tailsMatch")])
   if (isExcerpt) changes.push(...excerptItems(excerpt))
-  const isOpen = verdict.anchored.untrusted || found.times.ends_before || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
+  const caveat = file.isInExhibit ? "videoUnchecked" : !isExcerpt && !verdict.withChunks && "withoutRecording"
+  const isOpen = file.isInExhibit || verdict.anchored.untrusted || found.times.ends_before || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
   return {
     match,
     tone: isMisdated ? "bad" : isTrusted && isOpen ? "open" : tone,
-    opening: [createElement("h2", headline), paragraph(summary.join(" "), "summary"), ...(file.isInExhibit ? list([["open", label("inExhibit")]]) : []), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
+    opening: [createElement("h2", caveat ? label(caveat, headline) : headline), paragraph(summary.join(" "), "summary"), ...list(unchecked), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
     rest: [
       when(verdict, found, hasNetwork, excerpt),
       isExcerpt ? whoWasPresentInExcerpt(verdict, found, trail, everyone) : whoWasPresent(verdict, found, trail, everyone),

@@ -1,5 +1,6 @@
 """Exhibits through `export`, `verify` and `node.api`, and their files through the tools that a court has."""
 
+import gzip
 import hashlib
 import html
 import random
@@ -151,6 +152,11 @@ def test_an_unpacked_or_repacked_exhibit_is_checked_too():
     Path("case 7/timestamps/link").symlink_to("..")
     assert faulty_files("case 7") == {"'timestamps/link'"}
     Path("case 7/timestamps/link").unlink()
+    extracted_here = Path(shutil.copy(SESSION, "case 7"))
+    assert ["move it out" in fault.reason for fault in verified("case 7").faults] == [True]
+    extracted_here.unlink()
+    twice = zipped([("./video.mp4", b"forged"), *files_of(SESSION).items()])
+    assert ["two files of this name" in fault.reason for fault in verified(twice).faults] == [True]
     Path("case 7/trail.txt").write_text("nothing happened")
     assert faulty_files("case 7") == {"trail.txt"}
 
@@ -172,6 +178,33 @@ def test_what_was_not_compared_gets_no_verdict(capsys):
         assert (printed.startswith(start), "Intact" in printed, MATCH in printed) == (True, False, False), printed
     result = verified(SESSION, passphrase_file=None)
     assert (result.valid, result.ok, "requires a passphrase" in result.exhibit.not_compared) == (False, False, True)
+
+
+def test_an_exhibit_in_another_archive_gets_no_verdict(capsys):
+    shutil.unpack_archive(SESSION, "case")
+    once = zipped({"exhibit.zip": SESSION.read_bytes()}, "once.zip")
+    Path("exhibit.zip.gz").write_bytes(gzip.compress(SESSION.read_bytes()))
+    for name in (
+        once,
+        zipped({"mail/once.zip": Path(once).read_bytes(), "letter.txt": b"Dear court"}, "twice.zip"),
+        zipped({"excerpt.zip": EXCERPT.read_bytes()}, "part.zip"),
+        "exhibit.zip.gz",
+        shutil.make_archive("case", "tar", "case"),
+        shutil.make_archive("case", "gztar", ".", "case"),
+    ):
+        assert main(["--home", "none", "verify", name, "--excerpt", "--passphrase-file", PHRASE]) == 1
+        printed = capsys.readouterr().out
+        assert (printed.startswith("NOT CHECKED"), "packed in another archive" in printed) == (True, True), printed
+        assert lucid_check.main([name, "--passphrase-file", PHRASE]) != 0
+        capsys.readouterr()
+
+
+def test_one_file_of_an_exhibit_points_to_the_whole(capsys):
+    shutil.unpack_archive(SESSION, "case 7")
+    for name in ("facts.html", "trail.txt", "video.mp4", "proof.tar"):
+        assert main(["--home", "none", "verify", f"case 7/{name}"]) == (name != "proof.tar")
+        printed = capsys.readouterr()
+        assert ("lucid-node verify 'case 7'" in printed.err, "damaged" in printed.out) == (True, False), printed
 
 
 def test_export_writes_a_session_or_an_excerpt(home, typed, capsys):

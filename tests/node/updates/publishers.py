@@ -8,7 +8,7 @@ from zipfile import ZipFile, ZipInfo
 
 from consensus.ids import Millis
 from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
-from node.updates.build import AUDITOR_PAGE_IN_WHEEL, VIEWER_IN_WHEEL
+from node.updates.build import AUDITOR_PAGE_IN_WHEEL, CHECKER_IN_WHEEL, VIEWER_IN_WHEEL
 from node.updates.tuf_repository import ReleaseRepository, signer
 
 SEEDS = {
@@ -34,6 +34,7 @@ def wheel(version: str, *, starts: bool = True) -> tuple[str, bytes]:
         archive.writestr(ZipInfo("node/__main__.py"), PROGRAM.format(version=version, code=0 if starts else 4))
         archive.writestr(ZipInfo(VIEWER_IN_WHEEL), f"<!doctype html>viewer {version}")
         archive.writestr(ZipInfo(AUDITOR_PAGE_IN_WHEEL), f"<!doctype html>auditor {version}")
+        archive.writestr(ZipInfo(CHECKER_IN_WHEEL), f"# checker {version}")
         about = f"lucid_node-{version}.dist-info"
         archive.writestr(ZipInfo(f"{about}/entry_points.txt"), "[console_scripts]\nlucid-node = node.__main__:main\n")
         archive.writestr(ZipInfo(f"{about}/WHEEL"), "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")

@@ -114,6 +114,8 @@ def test_each_release_has_signed_pages_that_the_released_updater_ignores(
         assert out.read_bytes() == page
         page, file = f"<!doctype html>auditor {version}".encode(), Path(published["auditor_pages"][version])
         assert (file.name, file.read_bytes()) == (f"{sha256(page).hexdigest()}.lucid-verify-{version}.html", page)
+        code, file = f"# checker {version}".encode(), Path(published["checkers"][version])
+        assert (file.name, file.read_bytes()) == (f"{sha256(code).hexdigest()}.lucid-check-{version}.py", code)
         out.unlink()
 
     with tarfile.open(RELEASED_SOURCE) as archive:
