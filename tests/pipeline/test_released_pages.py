@@ -28,6 +28,7 @@ from tests.pipeline.pages import filled, layouts, released_page
 from tests.pipeline.sessions import archived, small
 
 ROOT = Path(__file__).parents[2]
+CHANGELOG = (ROOT / "CHANGELOG.md").read_text()
 BUNDLE = archived(small().parts())
 COMMITS = {"0.2.0": "7bd35fb", "0.3.0": "c0da4dcd", "0.4.0": "38064ca7", "0.5.0": "b153a452"}
 BANNER = b'<div style="background:#FFEB9C; border:solid #9C6500 1.0pt; padding:2pt"><b>CAUTION:</b> external</div>'
@@ -184,12 +185,14 @@ def test_only_evidence_can_be_not_valid(verify):
 def test_trusted_page_is_written_once(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     command = ["--home", "none", "verify", "--write-page", "trusted.html"]
-    assert [main([*command, "a.tar"]), main(command), main(command), main(command[:3])] == [2, 0, 2, 2]
+    with pytest.raises(SystemExit, match="2"):
+        main([*command, "a.tar"])
+    assert [main([*command, "--require", "page"]), main(command), main(command)] == [2, 0, 2]
     assert Path("trusted.html").read_bytes() == empty_page()
 
 
 def test_page_of_every_release_is_listed():
-    newest, *earlier = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    newest, *earlier = re.findall(r"^## (.+)", CHANGELOG, re.MULTILINE)
     listed = released_digests()
     assert {*earlier} - {"0.1.0"} <= {*listed.values()}  # the first release had no page
     digest = page_digest(memoryview(empty_page()))[0]

@@ -52,8 +52,6 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a session, a bundle, a visit file or a log. Exit with 0 if it is intact and meets --require, or with 1."""
     if args.write_page is not None:
         return _write_page(args, console)
-    if args.what is None:
-        raise UsageError("nothing to verify: name a session or a file, as in `lucid-node verify last`")
     request = VerifyRequest(
         args.what,
         signer=args.signer,
@@ -102,7 +100,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _write_page(args: argparse.Namespace, console: Console) -> int:
-    if args.what is not None or args.require or args.signer:
+    if args.require or args.signer:
         raise UsageError("--write-page verifies nothing: run it by itself, as in `lucid-node verify --write-page FILE`")
     with output(args.write_page, mode=0o644) as file:
         file.write(empty_page())
@@ -404,12 +402,6 @@ def define_verify(parser: CommandParser) -> None:
         ],
     )
     parser.add_argument(
-        "what",
-        nargs="?",
-        metavar="SESSION|BUNDLE|VISIT",
-        help="a session ID, a unique prefix of one, `last`, a bundle file, a visit file, `log` or an exported log",
-    )
-    parser.add_argument(
         "--network",
         metavar="FILE",
         help="check the anchors against this network file (default: the network that this node has joined)",
@@ -462,9 +454,16 @@ def define_verify(parser: CommandParser) -> None:
         action="store_true",
         help="compare the guests' view receipts with the recording; this needs the session's keys",
     )
-    parser.add_argument(
+    subject = parser.add_mutually_exclusive_group(required=True)
+    subject.add_argument(
         "--write-page",
         metavar="FILE",
         help="only write the auditor's page without a session, with which you can open any proof safely",
+    )
+    subject.add_argument(
+        "what",
+        nargs="?",
+        metavar="SESSION|BUNDLE|VISIT",
+        help="a session ID, a unique prefix of one, `last`, a bundle file, a visit file, `log` or an exported log",
     )
     parser.keep_abbreviations("--with-keys")
