@@ -192,9 +192,17 @@ class CommandParser(argparse.ArgumentParser):
         if unknown and self._join_wrapped_link(parsed, unknown):
             return parsed, []
         if unknown:  # argparse would leave this to the top-level parser, which does not know this command's options
-            suggestion = value_parsers.suggest(unknown[0].partition("=")[0], [*self._option_string_actions])
-            self.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion if unknown[0].startswith('-') else ''}")
+            self.error(f"unrecognized arguments: {' '.join(unknown)}{self._advise_on(unknown[0], args or ())}")
         return parsed, unknown
+
+    def _advise_on(self, unknown: str, words: Sequence[str]) -> str:
+        """Suggest the option that an unknown word resembles, or quotation marks if it follows an option's value."""
+        if unknown.startswith("-"):
+            return value_parsers.suggest(unknown.partition("=")[0], [*self._option_string_actions])
+        for option, word in zip(words, words[2:], strict=False):
+            if word == unknown and (action := self._option_string_actions.get(option)) and action.nargs is None:
+                return f": if the value of {option} has spaces, put it in quotation marks"
+        return ""
 
     def _join_wrapped_link(self, parsed: argparse.Namespace, extra: Sequence[str]) -> bool:
         """Append extra arguments to an invitation if they are the rest of it, and return whether they were."""

@@ -141,7 +141,13 @@ def _wall_time(edge: re.Match[str], other_zone: str) -> _WallTime:
         hours = hours % 12 + 12 * (edge["word"] == "pm")
     day = date.fromisoformat(edge["day"]) if edge["day"] else None
     of_day = time.fromisoformat(f"{hours:02}{edge['rest']}")
-    return _WallTime(day, of_day, value_parsers.time_zone(edge["zone"] or other_zone))
+    return _WallTime(day, of_day, _zone(edge["zone"] or other_zone))
+
+
+def _zone(text: str) -> str:
+    """Parse a lower-case zone. The abbreviation by which the web UI names local time stands for local time."""
+    is_local = text.isalpha() and text not in {"utc", "gmt"} and text.upper() == datetime.now().astimezone().tzname()
+    return value_parsers.LOCAL_ZONE if is_local else value_parsers.time_zone(text)
 
 
 def format_times_of_day(spans: Iterable[Span], origin: int, zone: str = "UTC") -> str:

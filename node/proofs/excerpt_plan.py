@@ -7,6 +7,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
+from node.proofs.excerpt_clock import format_times_of_day
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_reading import coverage_of
 from node.proofs.excerpt_selection import ExcerptSelection, LocatedSelection, format_position
@@ -21,6 +22,9 @@ from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
+
+_NOTABLE_LOSS: Final = 0.1
+"""The share of a chosen span whose picture may be rounded away without a warning."""
 
 
 class ExcerptLimit(StrEnum):
@@ -56,13 +60,13 @@ class RecordsShown:
 
 
 @dataclass(frozen=True, slots=True)
-class DroppedEvents:
-    """The events of one chosen span that rounding leaves out. Receipts are not counted."""
+class RoundingLoss:
+    """The events, or the seconds of picture, that rounding leaves out of one chosen span. Receipts are not counted."""
 
     span: Span
     count: int
     times: tuple[Span, ...]
-    """From the first to the last of each series of them."""
+    """From the start to the end of each series of them."""
     suggestion: str | None
     """A wider span to include, which keeps `regained` of them and covers nothing that the owner withholds."""
     regained: int
@@ -80,7 +84,8 @@ class ExcerptPlan(ExcerptCoverage):
     """The zone in which times of day were chosen, if any were."""
     other_readings: tuple[str, ...]
     """The spans that were taken for positions but would also fit as times of day, spelled as such."""
-    dropped_events: tuple[DroppedEvents, ...]
+    dropped_picture: tuple[RoundingLoss, ...]
+    dropped_events: tuple[RoundingLoss, ...]
     records: RecordsShown
     limits: tuple[ExcerptLimit, ...]
     ranges: StreamRanges = field(repr=False)
@@ -96,6 +101,7 @@ class ExcerptPlan(ExcerptCoverage):
         return ExcerptCoverage.to_json(self) | {
             "requested": self.requested,
             "other_readings": self.other_readings,
+            "dropped_picture": [*map(asdict, self.dropped_picture)],
             "dropped_events": [*map(asdict, self.dropped_events)],
             "records": asdict(self.records),
             "limits": [*map(str, self.limits)],
@@ -137,14 +143,15 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
     for span in located.include:
         wanted = intersect([span], requested)
         if wanted and subtract(wanted, shown) == wanted:
-            raise _too_short(cuts[Stream.VIDEO], wanted[0], located.withhold, origin)
+            raise _too_short(cuts[Stream.VIDEO], wanted[0], located.withhold, origin, selection.zone)
     # Sound and events stay within the picture's spans, so that what the timeline calls withheld is wholly withheld.
     if Stream.SOUND in cuts:
         add(Stream.SOUND, shown)
-    dropped: tuple[DroppedEvents, ...] = ()
+    widener = _Widener(cuts[Stream.VIDEO], located, origin, selection.zone)
+    dropped: tuple[RoundingLoss, ...] = ()
     if cuts[Stream.VIDEO].is_padded:
         add(Stream.AUDIT, shown)
-        dropped = tuple(_dropped_events(cuts, ranges[Stream.AUDIT], located, origin))
+        dropped = tuple(_dropped_events(cuts[Stream.AUDIT], ranges[Stream.AUDIT], widener))
     content = preview()
     coverage = coverage_of(content)
     return ExcerptPlan(
@@ -157,6 +164,7 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
         requested=requested,
         zone=selection.zone,
         other_readings=located.other_readings,
+        dropped_picture=tuple(_dropped_picture(shown, manifest, widener)),
         dropped_events=dropped,
         records=_records_shown(opening, manifest),
         limits=tuple(_limits(cuts, ranges)),
@@ -165,22 +173,54 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
     )
 
 
-def _dropped_events(
-    cuts: Mapping[Stream, StreamCuts], kept: Sequence[tuple[int, int]], located: LocatedSelection, origin: int
-) -> Iterator[DroppedEvents]:
-    for span in located.chosen:
-        (start, end), regained, times = span, 0, list[int]()
-        for lost in cuts[Stream.AUDIT].lost_events(origin + span[0], origin + span[1], kept):
-            times += [at - origin for at in lost.times]
-            if lost.period and (pictured := cuts[Stream.VIDEO].enclosing(*lost.period)):
-                needed = _whole_seconds(pictured, origin)
-                if not intersect([needed], located.withhold):
-                    start, end, regained = min(start, needed[0]), max(end, needed[1]), regained + len(lost.times)
-        if times:
-            end = min(end, located.length_ms)
-            suggestion = f"{format_position(start)}-{format_position(end)}" if (start, end) != span else None
-            added = subtract([(start, end)], located.chosen)
-            yield DroppedEvents(span, len(times), _series(times), suggestion, regained if suggestion else 0, added)
+@dataclass(frozen=True, slots=True)
+class _Widener:
+    """Suggests the narrowest span that keeps what rounding has left out, in the form that the owner chose."""
+
+    video: StreamCuts
+    located: LocatedSelection
+    origin: int
+    zone: str | None
+
+    def explain(self, span: Span, times: tuple[Span, ...], parts: Sequence[tuple[int, Span | None]]) -> RoundingLoss:
+        """Describe a loss. Each part is an amount, and the period in ms since 1970 that it needs, if one would do."""
+        (start, end), regained, length_ms = span, 0, self.located.length_ms
+        # Times of day are written in whole seconds. Rounding a chosen edge could move it into withheld time.
+        zone = self.zone if all(at in {0, length_ms} or (self.origin + at) % 1000 == 0 for at in span) else None
+        shift = self.origin % 1000 if zone else 0
+        for amount, period in parts:
+            if period and (pictured := self.video.enclosing(*period)):
+                first, last = (at - shift for at in _whole_seconds(pictured, self.origin - shift))
+                if not intersect([(first, last)], self.located.withhold):
+                    start, end, regained = min(start, first), max(end, last), regained + amount
+        count = sum(amount for amount, _ in parts)
+        wider = max(0, start), min(end, length_ms)
+        if wider == span:
+            return RoundingLoss(span, count, times, None, 0, ())
+        if zone:
+            suggestion = format_times_of_day([(start, end + 999)], self.origin, zone)  # the end is rounded up
+        else:
+            suggestion = "-".join(map(format_position, wider))
+        return RoundingLoss(span, count, times, suggestion, regained, subtract([wider], self.located.chosen))
+
+
+def _dropped_picture(shown: Sequence[Span], manifest: Manifest, widener: _Widener) -> Iterator[RoundingLoss]:
+    origin = widener.origin
+    gaps = [(gap.first - origin, gap.last - origin) for gap in manifest.gaps if gap.stream is Stream.VIDEO]
+    for span in widener.located.chosen:
+        lost = tuple((start, end) for start, end in subtract([span], [*shown, *gaps]) if end - start >= 1000)
+        if sum(end - start for start, end in lost) > _NOTABLE_LOSS * (span[1] - span[0]):
+            parts = [((end - start) // 1000, (origin + start, origin + end)) for start, end in lost]
+            yield widener.explain(span, lost, parts)
+
+
+def _dropped_events(trail: StreamCuts, kept: Sequence[tuple[int, int]], widener: _Widener) -> Iterator[RoundingLoss]:
+    origin = widener.origin
+    for span in widener.located.chosen:
+        if lost := [*trail.lost_events(origin + span[0], origin + span[1], kept)]:
+            times = _series([at - origin for events in lost for at in events.times])
+            times = intersect(times, [(0, widener.located.length_ms)])
+            yield widener.explain(span, times, [(len(events.times), events.period) for events in lost])
 
 
 def _series(times: Sequence[int]) -> tuple[Span, ...]:
@@ -223,24 +263,31 @@ def _records_shown(opening: Opening, manifest: Manifest) -> RecordsShown:
     )
 
 
-def _too_short(video: StreamCuts, span: Span, withhold: Sequence[Span], origin: int) -> CommandError:
+def _too_short(video: StreamCuts, span: Span, withhold: Sequence[Span], origin: int, zone: str | None) -> CommandError:
     nearest = video.nearest(origin + span[0], origin + span[1])
     if nearest is None:
         return _impossible(
             f"the picture near {format_spans([span])} has no cut point or no signed hash, "
             "as in the last 30 seconds before a crash"
         )
-    usable = _whole_seconds(nearest, origin)
+    shift = origin % 1000 if zone else 0
+    first, last = (at - shift for at in _whole_seconds(nearest, origin - shift))
+    usable = max(0, first), last
     start, end = map(format_position, usable)
+    chosen, suggestion = format_spans([span]), f"{start}-{end}"
+    if zone:
+        chosen, suggestion = (format_times_of_day([each], origin, zone) for each in (span, usable))
     message = (
-        f"nothing is left of {format_spans([span])} after rounding inwards to the places where this recording can be "
-        f"cut: the nearest usable span is {start}-{end}"
+        f"nothing is left of {chosen} after rounding inwards to the places where this recording can be cut: "
+        f"the nearest usable span is {suggestion}"
     )
-    values = {"start": start, "end": end}
-    if overlap := intersect([usable], withhold):
-        values["withheld"] = ", ".join("-".join(map(format_position, part)) for part in overlap)
-        message += f", but it would disclose {values['withheld']}, which you withhold"
-    return UsageError(message, ErrorId.EXCERPT_TOO_SHORT, **values)
+    withheld = ", ".join("-".join(map(format_position, part)) for part in intersect([usable], withhold))
+    if withheld:
+        message += f", but it would disclose {withheld}, which you withhold"
+    times_of_day = suggestion if zone else ""
+    return UsageError(
+        message, ErrorId.EXCERPT_TOO_SHORT, start=start, end=end, withheld=withheld, times_of_day=times_of_day
+    )
 
 
 def _impossible(cause: str) -> UnavailableError:

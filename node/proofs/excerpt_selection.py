@@ -93,6 +93,7 @@ def _locate(span: ChosenSpan, origin: int, length_ms: int) -> Span:
         f"{cause}: use the times that the player shows, or times of day with their zone, as in '14:05-14:10 UTC'",
         ErrorId.EXCERPT_BEYOND_END,
         length=length,
+        times_of_day="",
     )
 
 

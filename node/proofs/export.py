@@ -291,16 +291,17 @@ def _handover(caller: NodeCaller, request: ExportRequest, opening: Opening) -> b
     if request.recipients:
         recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(request.recipients))
         return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
-    return passphrase_handover(secrets, opening, _passphrase(caller.home, request, "the playable bundle"))
+    subject = "the exhibit" if request.exhibit else "the playable bundle"
+    return passphrase_handover(secrets, opening, _passphrase(caller.home, request, subject))
 
 
 def _check_recipients(request: ExportRequest) -> None:
     from pipeline.proofs.handover_record import RECIPIENTS_MAX
 
     if not (request.recipients or request.playable_passphrase_file or sys.stdin.isatty()):
+        subject = "an exhibit" if request.exhibit else "a playable bundle" if request.excerpt is None else "an excerpt"
         raise UsageError(
-            "a playable bundle needs its own passphrase (--playable-passphrase-file FILE) or the recipient's key "
-            "(--to KEY)"
+            f"{subject} needs its own passphrase (--playable-passphrase-file FILE) or the recipient's key (--to KEY)"
         )
     if len({*request.recipients}) > RECIPIENTS_MAX:
         raise UsageError(f"a bundle can have at most {RECIPIENTS_MAX} recipients: export it several times")

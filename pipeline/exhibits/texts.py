@@ -3,10 +3,11 @@
 They depend on the proof alone: not on a language, a time zone, a trusted root or the wording of `verify`.
 """
 
+import heapq
 import html
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from importlib.resources import files
@@ -23,6 +24,8 @@ _PAGE: Final = files("pipeline.exhibits") / "facts.html"
 _ROWS_ON_PAGE: Final = 5
 _YEAR_10000_MS: Final = 253_402_300_800_000
 _KEY_DIGITS: Final = 16
+_SORTED_CHARACTERS: Final = 1 << 22
+"""How much of the trail is held back for events that were written late, such as a gap when it ends."""
 _INVISIBLE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Characters that could end a line, reorder it or control a terminal."""
 _STREAMS: Final = {Stream.VIDEO: "picture", Stream.SOUND: "sound", Stream.AUDIT: "trail"}
@@ -37,6 +40,8 @@ _EVENTS: Final = {
     "dropped": "Events not recorded",
     "start": "Trail started",
     "end": "Trail ended",
+    "application": "Application started",
+    "application_end": "Application ended",
     "pause": "Recording paused",
     "resume": "Recording resumed",
     "gap": "Not recorded",
@@ -47,6 +52,10 @@ _EVENTS: Final = {
     "reused": "Used invitation refused",
     "wait": "Guest waits",
     "admit": "Guest admitted",
+    "unanswered": "Question not answered in time",
+    "agreement": "Guest may join later sessions",
+    "again": "Guest joined under an earlier agreement",
+    "input_lost": "Guest's input stopped",
     "guest": "Guest connected",
     "left": "Guest disconnected",
     "ended": "Guest refused or removed",
@@ -62,7 +71,38 @@ _EVENTS: Final = {
     "download": "File fetched by a guest",
     "refused": "Transfer refused or unfinished",
 }
-_FIELDS: Final = {"n": "count", "m": "with Ctrl, Alt or Super", "w": "within ms", "node": "who", "digest": "BLAKE3"}
+_FIELDS: Final = {
+    "n": "count",
+    "m": "of these, with Ctrl, Alt or Super",
+    "w": "within ms",
+    "node": "who",
+    "nodes": "to",
+    "digest": "BLAKE3",
+    "class": "program",
+    "pid": "process",
+    "size": "bytes",
+    "at": "from byte",
+    "passed": "bytes transferred",
+    "fps": "frames per second",
+    "watches": "view only",
+    "write": "for writing",
+}
+_PRESSES: Final = {
+    "char": "character",
+    "edit": "editing",
+    "nav": "navigation",
+    "enter": "Enter",
+    "mod": "modifier",
+    "fn": "function",
+    "other": "other",
+    "1": "left",
+    "2": "middle",
+    "3": "right",
+    "4": "wheel up",
+    "5": "wheel down",
+    "6": "wheel left",
+    "7": "wheel right",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,30 +146,61 @@ def readable_trail(content: ExhibitContent, video: ExhibitVideo) -> Iterator[byt
         "EVENTS",
     ]
     yield "".join(f"{_visible(line)}\n" for line in head).encode()
-    for part in unpadded_trail(content.read(Stream.AUDIT)):
-        events = (_event(line, zero) for line in part.split(b"\n") if line)
-        yield "".join(f"{_visible(event)}\n" for event in events if event).encode()
+    lines = (line for part in unpadded_trail(content.read(Stream.AUDIT)) for line in part.split(b"\n") if line)
+    for event in _in_order(filter(None, (_event(line, zero) for line in lines))):
+        yield f"{_visible(event)}\n".encode()
 
 
-def _event(line: bytes, zero: int) -> str | None:
+def _in_order(events: Iterable[tuple[int | None, str]]) -> Iterator[str]:
+    """Sort texts by their times, in bounded memory. One without a time has that of the text before it."""
+    held, characters, latest = list[tuple[int, int, str]](), 0, 0
+    for number, (at, text) in enumerate(events):
+        latest = latest if at is None else at
+        heapq.heappush(held, (latest, number, text))
+        characters += len(text)
+        while characters > _SORTED_CHARACTERS:
+            _, _, earliest = heapq.heappop(held)
+            characters -= len(earliest)
+            yield earliest
+    yield from (text for _, _, text in sorted(held))
+
+
+def _event(line: bytes, zero: int) -> tuple[int | None, str] | None:
     try:
         match json.loads(line.decode()):
             case {"k": str(kind)} if kind in _RECEIPTS:
                 return None
             case {"k": str(kind), "t": int(at), **rest}:
-                fields = {str(name): value for name, value in rest.items()}
-                if isinstance(guest := fields.get("node"), str):
-                    fields["node"] = guest[:_KEY_DIGITS]
-                details = "".join(
-                    f"  {_FIELDS.get(name, name)}: {json.dumps(value, ensure_ascii=False)}"
-                    for name, value in fields.items()
-                )
-                return f"{_utc(at)}  {_position(at - zero)}  {_EVENTS.get(kind, kind)}{details}"
+                fields = {str(name): value for name, value in rest.items() if value != {}}
+                names = sorted(fields, key=lambda name: name != "n")  # the count precedes its part `m`
+                details = "".join(f"  {_FIELDS.get(name, name)}: {_value(name, fields[name])}" for name in names)
+                return at, f"{_utc(at)}  {_position(at - zero)}  {_EVENTS.get(kind, kind)}{details}"
             case _:
                 pass
     except (ValueError, RecursionError):
         pass  # the line is shown as it is
-    return f"Unreadable line: {line.decode('latin-1')}"
+    return None, f"Unreadable line: {line.decode('latin-1')}"
+
+
+def _value(name: str, value: object) -> str:
+    """Return a field's value in words. Text keeps its quotation marks, so that it cannot pass for another field."""
+    match value:
+        case None:
+            return "none"
+        case bool():
+            return "yes" if value else "no"
+        case int() if name in {"until", "was", "shows"}:
+            return _utc(value)
+        case "video" | "sound" | "audit" if name == "stream":
+            return _STREAMS[Stream[str(value).upper()]]
+        case str() if name == "node":
+            return json.dumps(value[:_KEY_DIGITS], ensure_ascii=False)
+        case list() if name == "nodes":
+            return ", ".join(_value("node", key) for key in value) or "nobody"
+        case dict() if name in {"n", "m"}:
+            return ", ".join(f"{count} {_PRESSES.get(what, f'button {what}')}" for what, count in value.items())
+        case _:
+            return json.dumps(value, ensure_ascii=False)
 
 
 def facts_page(
@@ -153,6 +224,7 @@ def facts_page(
         "fingerprint": fingerprint(opening.identity),
         "signer": opening.identity.hex(),
         "zero": _utc(zero),
+        "last": _utc(zero + video.length_ms),
         "position": _position(zero - content.origin),
         "length": _position(video.length_ms),
         "picture": "{} by {} pixels, {} sound.".format(*video.first_size, "with" if video.has_sound else "without")
@@ -178,6 +250,13 @@ def _interruption_list(content: ExhibitContent, zero: int, length_ms: int) -> st
             where = f"{'Before' if last <= zero else 'After'} the video, for {_position(last - first)}"
         rows.append(f"<b>{where}</b>: {_escaped(_shortened(cause, 100))}")
     rows.append(f"Interruptions of picture, sound and trail, all listed at the top of trail.txt: {len(every)}.")
+    if (disclosed := content.disclosed) is not None:
+        totals = (
+            f"{_position(sum(last - first for first, last in disclosed[stream]))} of {name}"
+            for stream, name in _STREAMS.items()
+            if stream in content.opening.streams
+        )
+        rows[-1] += f" This excerpt covers {', '.join(totals)}."
     return "\n".join(f"<li>{row}" for row in rows)
 
 

@@ -96,7 +96,7 @@ async def set_up(tab: Browser, home: Home) -> str:
     await sees(tab, "Welcome to Lucid")
     await tab.send("/setup/create", passphrase=PHRASE, again="mistyped phrase")
     await sees(tab, "The two passphrases differ.")
-    assert await tab.run("return [location.pathname, document.activeElement.name]") == ["/setup", "again"]
+    assert await tab.run("return [location.pathname, document.activeElement.name]") == ["/setup", "passphrase"]
     await tab.send("/setup/create", passphrase=PHRASE, again=PHRASE)
     await sees(tab, "Back up your keys")
     now = time.time_ns() // 1_000_000

@@ -7,12 +7,15 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.jobs.directory import stop_job, stored_jobs
+from node.web.accounts import Accounts
 from pipeline.child import Child, child
+from tests.node.web.clients import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import poll_until, typed_here
 
@@ -43,6 +46,14 @@ def standalone(folder: Path, name: str, torrc: str = "") -> Home:
 def with_web_ui(home: Home) -> Home:
     home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
     return home
+
+
+@asynccontextmanager
+async def signed_in(home: Home, role: str) -> AsyncIterator[httpx.AsyncClient]:
+    async with httpx.AsyncClient(base_url=f"http://{home.config().web_listen}", timeout=60) as client:
+        await client.post(f"/link/{Accounts(home.web).create_link(role)}")
+        client.headers["x-csrf"] = csrf_of(await client.get("/updates"))
+        yield client
 
 
 @asynccontextmanager

@@ -96,7 +96,7 @@ async def test_an_excerpt_goes_from_the_player_to_the_auditor(tmp_path):
         await page.type(fingerprint)
         await page.says("The fingerprint matches")
         await unlock(page, PHRASE)
-        await page.says(f"{headline.replace('activity', 'audit trail')}, unchanged")
+        await page.says(f"{headline}, unchanged")
         await page.says("1:00 / 3:00")
         await page.press("#play")
         await until(page, "$('elapsed').innerText > '1:02'")

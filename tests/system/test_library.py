@@ -2,8 +2,6 @@
 
 import re
 import zipfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from html import unescape
 from io import BytesIO
 from pathlib import Path
@@ -16,27 +14,17 @@ from PIL import Image, ImageColor
 
 from node.home.data_directory import Home
 from node.wallet.passphrases import unlock
-from node.web.accounts import Accounts
 from node.web.session_pages.chosen import CHOSEN_MAX
 from pipeline.proofs.fingerprint import fingerprint
-from tests.node.web.clients import csrf_of
 from tests.node.web.feeds import logged
 from tests.showcase import VISITS, guest_keys, label_visits, recent_starts, store_visits
 from tests.system.homes import typed
-from tests.system.standalone_node import EXPORT_PHRASE, daemon, folder, standalone
+from tests.system.standalone_node import EXPORT_PHRASE, daemon, folder, signed_in, standalone
 
 __all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 PERSIAN = "می\u200cخواهم 12"
-
-
-@asynccontextmanager
-async def signed_in(home: Home, role: str) -> AsyncIterator[httpx.AsyncClient]:
-    async with httpx.AsyncClient(base_url=f"http://{home.config().web_listen}", timeout=60) as client:
-        await client.post(f"/link/{Accounts(home.web).create_link(role)}")
-        client.headers["x-csrf"] = csrf_of(await client.get("/updates"))
-        yield client
 
 
 async def titles(client: httpx.AsyncClient, query: str = "") -> list[str]:

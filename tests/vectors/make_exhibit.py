@@ -11,7 +11,7 @@ from node.wallet.handover import to_passphrase
 from pipeline.excerpts.container import read_excerpt, write_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records
-from pipeline.exhibits.texts import _EVENTS
+from pipeline.exhibits.texts import _EVENTS, _FIELDS, _PRESSES
 from pipeline.proofs.archive import HANDOVER, TIMESTAMPS, VERSION_NAME, chunk_name, layout
 from pipeline.proofs.bundle import verify_bundle
 from pipeline.proofs.handover_record import Handover, sign_handover
@@ -32,7 +32,13 @@ def events():
     """Return a line of every kind that has a wording, and lines that need escaping."""
     lines = [line(kind, ORIGIN + 2000) for kind in (*_EVENTS, "seen", "received", "later_kind")]
     lines += [
-        line("key", ORIGIN + 2000, n={"char": 3}, m=1, w=1000),
+        line("key", ORIGIN + 2000, n={"char": 3}, m={}, w=1000),
+        line("button", ORIGIN + 2000, n={"9": 1}, w=1000),
+        line("later_kind", ORIGIN + 2000, **dict.fromkeys(_FIELDS, 1), more=[{"a": 1.5}]),
+        line("key", ORIGIN + 2000, n=dict.fromkeys(_PRESSES, 2), m={"char": 1}, w=1000),
+        line("copy", ORIGIN + 2000, nodes=["ab" * 32, "ef" * 32], characters=4),
+        line("guest", ORIGIN + 2000, node="ab" * 32, watches=True),
+        line("gap", ORIGIN + 1000, stream="audit", until=ORIGIN + 2000, reason="written late"),
         line("upload", ORIGIN + 2000, node="ab" * 32, name="Prüfung.pdf", size=7, digest="cd" * 32),
         line("chat", ORIGIN + 2000, node="owner", text='<b>"שלום"\n2023-11-14 \u202e\x1b[2J\x85'),
         line("clock", 1 << 60, was=None),

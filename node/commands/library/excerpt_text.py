@@ -1,15 +1,15 @@
 """What `export`, `verify` and `extract` print about an excerpt."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from node.proofs.excerpt_clock import format_times_of_day
-from node.sessions.export.coverage import ExcerptCoverage, format_spans
+from node.sessions.export.coverage import ExcerptCoverage, Span, format_spans
 from node.text.console import Console, format_count, format_time, shell_word
 from pipeline.stream import Stream
 
 if TYPE_CHECKING:
-    from node.proofs.excerpt_plan import DroppedEvents, ExcerptPlan
+    from node.proofs.excerpt_plan import ExcerptPlan, RoundingLoss
 
 _NAMES: Final = {Stream.VIDEO: "picture", Stream.SOUND: "sound", Stream.AUDIT: "trail"}
 
@@ -45,18 +45,23 @@ def print_plan(plan: "ExcerptPlan", console: Console) -> None:
         console.warn(LIMIT_TEXTS[limit])
     for reading in plan.other_readings:
         console.warn(f"Times without a zone are positions in the player. If you meant times of day, write '{reading}'.")
-    for dropped in plan.dropped_events:
-        console.warn(_describe_dropped(dropped))
+    for loss in plan.dropped_picture:
+        chosen_s = (loss.span[1] - loss.span[0]) // 1000
+        console.warn(_describe_loss(plan, loss, f"the picture for {loss.count} of the {chosen_s} s that you chose"))
+    for loss in plan.dropped_events:
+        console.warn(_describe_loss(plan, loss, f"{format_count(loss.count, 'event')} of the chosen time"))
 
 
-def _describe_dropped(dropped: "DroppedEvents") -> str:
-    events = format_count(dropped.count, "event")
-    loss = f"Rounding leaves out {events} of the chosen time, in {format_spans(dropped.times)}."
-    if dropped.suggestion is None:
-        return f"{loss} No wider span helps without covering withheld or unprovable time."
+def _describe_loss(plan: "ExcerptPlan", loss: "RoundingLoss", what: str) -> str:
+    def times(spans: Sequence[Span]) -> str:
+        return format_times_of_day(spans, plan.origin, plan.zone) if plan.zone else format_spans(spans)
+
+    problem = f"Rounding leaves out {what}, in {times(loss.times)}."
+    if loss.suggestion is None:
+        return f"{problem} No wider span helps without covering withheld or unprovable time."
     return (
-        f"{loss} To keep {dropped.regained} of {dropped.count}, add --include {shell_word(dropped.suggestion)}, "
-        f"which also discloses {format_spans(dropped.added)}."
+        f"{problem} To keep {loss.regained} of {loss.count}, add --include {shell_word(loss.suggestion)}, "
+        f"which also discloses {times(loss.added)}."
     )
 
 

@@ -111,6 +111,8 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
         _print_exhibit_steps(request, result, console)
     elif request.is_playable:
         _print_playback(request, result, console)
+    elif not result.deleted:
+        console.say("The auditor cannot watch the recording. To allow that, export it with --playable.")
     if result.excerpt is not None:
         console.say("Watch these spans before you send it: a secret may be on the screen outside the withheld times.")
     console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")

@@ -31,7 +31,7 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     ErrorId.WATCH_LINK_EXPIRED: ("", _("This link has expired or was revoked. Ask its sender for a new one.")),
     # Passphrases and names
-    ErrorId.PASSPHRASES_DIFFER: ("again", _("The two passphrases differ.")),
+    ErrorId.PASSPHRASES_DIFFER: ("passphrase", _("The two passphrases differ.")),  # both are typed anew
     ErrorId.PASSPHRASE_TOO_SHORT: ("passphrase", _("Use at least {count} characters.")),
     ErrorId.PASSPHRASE_REUSED: (
         "passphrase",

@@ -46,7 +46,7 @@ _HINTS: Final = {
     "times_of_day": translatable("If you meant times of day, write “{times_of_day}”."),
     "withheld": translatable("That span would disclose {withheld}, which you leave out."),
 }
-"""The sentence that follows an error if it has this value."""
+"""The sentence that follows an error if it has this value, and it is not empty."""
 
 
 def _preview_page(request: Request, sent: Mapping[str, str]) -> str:
@@ -101,7 +101,7 @@ async def show_excerpt(
         preview = await _preview(request, session, marked)
     except UsageError as error:
         hints = [
-            Refusal(text, values=error.error_values) for name, text in _HINTS.items() if name in error.error_values
+            Refusal(text, values=error.error_values) for name, text in _HINTS.items() if error.error_values.get(name)
         ]
         refused = refused_form(request) or RefusedForm(f"{address}/excerpt", marked, (*refusals_of(error), *hints))
         return page(request, "excerpt.html", status=400, refused=refused, address=address, marked=marked, plan=None)
@@ -172,7 +172,7 @@ async def export_excerpt(request: Request, ask: DaemonClientDep, session: str, s
     add_log_details(request, what="exhibit")
     session = preview.recording.opening.session.hex()
     file = await ask.run_in_thread(
-        lambda home: exhibit_file(stem, prepare_bundle(home, session), preview.plan.content, parts)
+        lambda home: exhibit_file(request, stem, prepare_bundle(home, session), preview.plan.content, parts)
     )
     return download(request, [file], Scope.WATCH)
 

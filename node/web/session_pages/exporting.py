@@ -1,6 +1,7 @@
 """The page that offers sessions for an auditor or as videos. Several sessions come in one ZIP file."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
@@ -35,7 +36,7 @@ from node.web.errors import forms_on
 from node.web.playback.recordings import Recordings, session_secret
 from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import bundle_warnings
-from node.web.rendering import download_headers, page
+from node.web.rendering import download_headers, localizer_of, page
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.session_pages.chosen import Chosen, ChosenSessions, action_page
 from node.web.session_pages.descriptions import SessionTitle
@@ -88,7 +89,7 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: C
     phrase = (await auditor_passphrase(request, sent)).decode()
     if sent["exhibit"]:
         add_log_details(request, what="exhibit")
-    build = _exhibit_file if sent["exhibit"] else _playable_file
+    build = partial(_exhibit_file, request) if sent["exhibit"] else _playable_file
     files = [await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])) for title in chosen.titles]
     return download(request, files, Scope.WATCH)
 
@@ -112,12 +113,12 @@ def _playable_file(home: Home, title: SessionTitle, phrase: str, with_remarks: b
     return auditor_file(stem, prepared.parts(handover), prepared.size(handover), remarks)
 
 
-def _exhibit_file(home: Home, title: SessionTitle, phrase: str, with_title: bool) -> _File:
+def _exhibit_file(request: Request, home: Home, title: SessionTitle, phrase: str, with_title: bool) -> _File:
     """Return the exhibit of a whole session."""
     handover = _handover(home, title, phrase)
     prepared = prepare_bundle(home, title.session, with_chunks=True)
     secret = session_secret(home, prepared.session)
-    return exhibit_file(_stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
+    return exhibit_file(request, _stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
 
 
 def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
@@ -125,9 +126,12 @@ def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
     return bytes.fromhex(signed["handover"])
 
 
-def exhibit_file(stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: Iterable[bytes]) -> _File:
+def exhibit_file(
+    request: Request, stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: Iterable[bytes]
+) -> _File:
     """Return the ZIP file of an exhibit. Blocks, and raises the errors of `prepare_exhibit`."""
-    return _File(f"{stem}.zip", stream_exhibit(prepare_exhibit(prepared, source), proof))
+    kind = localizer_of(request).gettext("Exhibit")
+    return _File(f"{stem} {kind}.zip", stream_exhibit(prepare_exhibit(prepared, source), proof))
 
 
 def auditor_file(stem: str, parts: Iterable[bytes], size: int, remarks: Remarks | None = None) -> _File:

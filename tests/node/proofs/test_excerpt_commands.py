@@ -4,6 +4,7 @@ import io
 import json
 import re
 import subprocess
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -140,7 +141,28 @@ def test_times_of_day_are_echoed_in_both_forms_and_dropped_events_are_named(made
     assert main([*export, "23:13:35-23:14:05 Europe/Berlin"]) == 0
     printed = capsys.readouterr()
     assert "chosen   0:14 to 0:44; cuts round inwards\n           2023-11-14 23:13:35-23:14:05 UTC+01:00" in printed.out
-    assert re.search(r"Rounding leaves out \d+ events? .* add --include [\d:.-]+, which also discloses", printed.err)
+    assert re.search(r"Rounding leaves out \d+ events? .* add --include '2023-11-14 [\d:-]+ UTC\+01:00', ", printed.err)
+    (wider,) = re.findall(r"the picture for \d+ of the 30 s that you chose, .* add --include '(.*)', ", printed.err)
+    assert main([*export, wider]) == 0
+    assert "picture  0:10 to 0:50" in capsys.readouterr().out
+    assert main([*export, "22:13:35-22:13:38 UTC"]) == 2
+    (usable,) = re.findall(r"the nearest usable span is (2023-11-14 .* UTC)", capsys.readouterr().err)
+    assert main([*export, usable]) == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("--include 10:50-10:51 local", "local: if the value of --include has spaces, put it in quotation marks"),
+        ("--include 0:10-0:30", "an excerpt needs its own passphrase"),
+        ("--page", "To allow that, export it with --playable"),
+        ("--exhibit", "an exhibit needs its own passphrase"),
+    ],
+)
+def test_advice_fits_what_was_asked_for(made, home, capsys, words, advice):
+    with suppress(SystemExit):
+        main(["--home", str(home), "export", "last", "--out", "part.zip", *words.split()])
+    assert advice in "".join(capsys.readouterr())
 
 
 def test_recorded_file_has_no_excerpt(recorded, typed):

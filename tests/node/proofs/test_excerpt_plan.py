@@ -7,6 +7,7 @@ from functools import cache
 import pytest
 
 from node.exits import ErrorId, UnavailableError, UsageError
+from node.proofs.excerpt_clock import format_times_of_day
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_plan import ExcerptLimit, plan_excerpt
 from node.proofs.excerpt_reading import coverage_of, excerpt_chapters
@@ -214,6 +215,23 @@ def test_dropped_events_are_counted_and_the_suggested_span_keeps_them():
                 assert len(kept(wider, span) - kept(plan, span)) >= dropped.regained
                 assert intersect(wider.requested, dropped.added) == dropped.added != ()
     assert {"all", "some"} <= outcomes
+
+
+@pytest.mark.parametrize("zone", [None, "UTC"])
+def test_lost_picture_is_named_with_the_narrowest_span_that_keeps_it(zone):
+    def spelled(*span):
+        return parse_span(format_times_of_day([span], ORIGIN, zone)) if zone else span
+
+    made, chosen = shared_desktop(), spelled(35_000, 75_000)
+    (loss,) = planned(made, (chosen,)).dropped_picture
+    assert (loss.count, loss.suggestion.endswith("UTC")) == (loss.regained, bool(zone))
+    wider = planned(made, (chosen, parse_span(loss.suggestion)))
+    assert (wider.disclosed[Stream.VIDEO], wider.dropped_picture) == (((30_000, 80_000),), ())
+    assert intersect(wider.requested, [(29_001, 80_999)]) == wider.requested
+    (partly,) = planned(made, (chosen,), (spelled(31_000, 33_000),)).dropped_picture
+    assert 0 < partly.regained < partly.count
+    assert partly.added[0][0] == partly.span[1]
+    assert planned(made, (spelled(28_000, 123_000),)).dropped_picture == ()
 
 
 def test_suggestions_name_or_avoid_withheld_time():

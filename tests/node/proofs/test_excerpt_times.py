@@ -68,7 +68,7 @@ def test_times_of_day_become_positions_and_their_echo_can_be_pasted(text, starte
     [
         ("14:05-14:10 Uhr", "no time zone"),
         ("2026-07-01 14:05-14:10", "no time zone"),
-        ("14:05-14:10 CET", "'cet' is ambiguous"),
+        ("14:05-14:10 EST", "'est' is ambiguous"),
         ("14:05-14:10 Berlin", "Europe/Berlin"),
         ("2:05-2:10 PM UTC", "at one end only"),
         ("14:10-14:05 UTC", "does not end after it starts"),
@@ -101,6 +101,12 @@ def test_times_that_do_not_fit_the_recording_are_refused_with_the_fix(text, star
     with pytest.raises(UsageError) as refusal:
         located(text, started, minutes)
     assert (refusal.value.error_id, fix in str(refusal.value)) == (error_id, True), refusal.value
+
+
+def test_the_zone_that_the_web_ui_names_is_local_time(monkeypatch):
+    monkeypatch.setenv("TZ", "JST-9")
+    time.tzset()
+    assert located("23:05-23:10 JST", AFTERNOON).chosen == ((5 * MINUTE, 10 * MINUTE),)
 
 
 def test_times_without_a_zone_stay_positions_and_their_other_reading_is_named():

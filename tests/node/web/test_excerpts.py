@@ -53,7 +53,9 @@ async def test_the_file_has_exactly_what_was_previewed(tmp_path: Path, monkeypat
     _, excerpt = check_excerpt(bundle, "excerpt", Home(tmp_path), str(tmp_path / "phrase"))
     headline = "Excerpt: 0:30 to 1:00, 1:30 to 2:30 of 3:00"
     assert coverage_of(excerpt).headline.startswith(f"{headline} (")
-    assert f"<h1>{coverage_of(excerpt).headline.replace('audit trail', 'activity')}</h1>" in preview.text
+    assert f"<h1>{coverage_of(excerpt).headline}</h1>" in preview.text
+    assert "Rounding leaves out the video for 15 of the 45 s that you chose, in 0:20 to 0:30, 1:00 to" in preview.text
+    assert "The span 0:00-1:05 keeps 10 of 15, and also discloses 0:00 to 0:20." in preview.text
     assert re.findall(r"<dt>Withheld (\w+)</dt>", preview.text) == ["video", "sound", "activity"]
     for stream, shown in ((Stream.VIDEO, video), (Stream.SOUND, video), (Stream.AUDIT, preview)):
         positions = markers(stream, shown.content)
@@ -127,7 +129,7 @@ async def test_mistakes_and_missing_permissions_export_nothing(tmp_path: Path) -
             ("0:35-0:38", "0:31-0:33", "would disclose 0:31-0:33, which you leave out"),
             ("22:14-22:15", "", "write “22:14-22:15 UTC”"),
             ("14:05-14:10 UTC", "", "Choose times within 2023-11-14 22:13:20-22:16:20 UTC"),
-            ("14:05-14:10 CET", "", "is ambiguous"),
+            ("14:05-14:10 XYT", "", "is ambiguous"),
         ):
             spans = {"include": include, "withhold": withhold}
             shown = await client.get(address, params=spans)
