@@ -13,6 +13,7 @@ from node.commands.options import CommandParser, logged
 from node.commands.storage.restore import fetch_session
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
+from node.proofs.exhibit_input import names_exhibit
 from node.proofs.extract import ExtractRequest, ExtractResult, extract
 from node.proofs.inputs import check_bundle_exists
 from node.text import value_parsers
@@ -82,6 +83,8 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
             fetch_session(args.session, home, console)
         result = extract(home, request, progress=stack.enter_context(progress_lines(console)))
     _print_result(request, result, args.out, console)
+    if result.file.is_mp4 and names_exhibit(args.session):
+        console.say("This file's SHA-256 differs from that of the exhibit's video.mp4. Use `verify` to check that one.")
     fields: dict[str, object] = {
         "session": result.session,
         "out": args.out,

@@ -25,6 +25,7 @@ from tests.node.proofs.long_recordings import markers, record_desktop
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import archived
 from tests.released.archives import check_out_program
+from tests.vectors.make_exhibit import DIRECTORY as EXHIBITS
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -163,6 +164,12 @@ def test_advice_fits_what_was_asked_for(made, home, capsys, words, advice):
     with suppress(SystemExit):
         main(["--home", str(home), "export", "last", "--out", "part.zip", *words.split()])
     assert advice in "".join(capsys.readouterr())
+
+
+def test_extract_says_that_its_video_is_not_the_file_of_the_exhibit(home, capsys):
+    source = (str(EXHIBITS / "session.zip"), "--passphrase-file", str(EXHIBITS / "passphrase"))
+    assert main(["--home", str(home), "extract", *source, "--out", "video.mp4"]) == 0
+    assert "differs from that of the exhibit's video.mp4" in capsys.readouterr().out
 
 
 def test_recorded_file_has_no_excerpt(recorded, typed):
