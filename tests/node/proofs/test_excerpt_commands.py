@@ -200,6 +200,11 @@ def test_recording_of_release_0_4_0_gives_an_excerpt_that_it_refuses(home, typed
     old_tests = subprocess.check_output(["git", "archive", "38064ca7", "tests", "netsim"], cwd=helper.parents[3])
     subprocess.run(["tar", "-x"], input=old_tests, cwd="old", check=True)
     program = f"{helper.read_text()}\nrecord_desktop(home=Home(Path('home')), chunk_s=110, cut_points=False)"
+    for now, then in (
+        ("node.text.console", "node.console"),
+        ("tests.node.sessions.stored_sessions", "tests.node.sessions.test_records"),
+    ):
+        program = program.replace(now, then)
     subprocess.run([*old[:-2], "-c", program], check=True)
     plan = typed(*EXPORT, "--include", "0:50-2:20", "--out", "part.tar", "--yes")[1]["excerpt"]
     assert plan["limits"] == ["unsalted", "edges", "unproved", "no_trail"]
