@@ -30,7 +30,9 @@ import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice, pairwise
+from pathlib import Path
 from typing import IO, Any
 
 try:
@@ -48,6 +50,7 @@ except ImportError as import_error:
 
 Record = dict[str, Any]
 Rule = Callable[[Any], bool]
+Opener = Callable[[], IO[bytes]]
 
 STREAMS = ("video", "audit", "sound")
 VIDEO, AUDIT, SOUND = range(3)
@@ -55,7 +58,8 @@ LAST, RAW = 1, 2
 EPHEMERAL = 0
 ZEROS = bytes(32)
 PLAINTEXT_BYTES = 64_000_000
-LOCKED = "this takes the content: give --passphrase-file, or ask the sender for a file that has a passphrase"
+LOCKED = "the passphrase is needed: add --passphrase-file FILE, or run this in a terminal and type it"
+NO_RECIPIENT = "no passphrase opens this file: ask the sender for one that has a passphrase"
 
 
 class NotValidError(Exception):
@@ -880,30 +884,32 @@ def timestamp_files(bundle: Bundle) -> dict[str, bytes]:
     return files
 
 
-def compare_exhibit(archive: zipfile.ZipFile, bundle: Bundle, streams: list[IO[bytes]]) -> None:
-    """Check every file of an exhibit against its proof, except for the two that are prose."""
+def compare_exhibit(exhibit: dict[str, Opener], bundle: Bundle, streams: list[IO[bytes]]) -> str:
+    """Check every file of an exhibit against its proof, except for the two of prose. Return the video's SHA-256."""
     expected = {"lucid-exhibit": b"1\n", **timestamp_files(bundle)}
     names = sorted([*expected, "proof.tar", "video.mp4", "trail.jsonl", "trail.txt", "facts.html"])
-    present = [name for name in archive.namelist() if not re.search(IGNORED, name)]
-    require(sorted(present) == sorted([*names, "SHA256SUMS"]), "files of the exhibit were added or removed")
-    with archive.open("video.mp4") as video:
+    odd = sorted(exhibit.keys() ^ {*names, "SHA256SUMS"})
+    require(not odd, f"files were added to the exhibit or removed from it: {odd}")
+    with exhibit["video.mp4"]() as video:
         compare_video(video, streams)
-    with archive.open("trail.jsonl") as trail:
+    with exhibit["trail.jsonl"]() as trail:
         streams[AUDIT].seek(0)
         for line in streams[AUDIT]:
             event = line.removesuffix(b"\n").strip(b" \t") + (b"\n" if line.endswith(b"\n") else b"")
             require(trail.read(len(event)) == event, "trail.jsonl is not the trail of the proof")
         require(not trail.read(1), "trail.jsonl has more events than the proof")
-    expected["SHA256SUMS"] = b""
+    sums = {}
     for name in names:
-        with archive.open(name) as member:
+        with exhibit[name]() as member:
             digest = hashlib.sha256()
             while piece := member.read(2**20):
                 digest.update(piece)
-        expected["SHA256SUMS"] += f"{digest.hexdigest()}  {name}\n".encode()
+        sums[name] = digest.hexdigest()
+    expected["SHA256SUMS"] = "".join(f"{sums[name]}  {name}\n" for name in names).encode()
     for name, content in expected.items():
-        with archive.open(name) as member:
+        with exhibit[name]() as member:
             require(member.read(len(content) + 1) == content, f"{name} does not match the rest of the exhibit")
+    return sums["video.mp4"]
 
 
 # Packaging, the order of the checks, and the report
@@ -917,6 +923,7 @@ class Result:
     packaging: str
     is_decrypted: bool
     spans: list[list[tuple[int, int]]]
+    video_sha256: str = ""
 
 
 def unpack_page(page: bytes) -> bytes:
@@ -930,22 +937,35 @@ def unpack_page(page: bytes) -> bytes:
     raise NotCheckedError("this page does not hold exactly one readable proof: ask for the original file")
 
 
-def unpack(file: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], str, zipfile.ZipFile | None]:
-    """Return the bundle in a file, the kind of its packaging, and the ZIP archive if it is an exhibit."""
-    start = file.read(4096)
-    if b"\0" not in start and b"<!doctype html" in start.lower():
-        return io.BytesIO(unpack_page(start + file.read())), "page", None
-    if not start.startswith(b"PK\3\4"):
-        return file, "", None
-    archive = stack.enter_context(zipfile.ZipFile(file))
-    names = archive.namelist()
-    if "lucid-exhibit" not in names and not ("proof.tar" in names and {"facts.html", "trail.jsonl"} & set(names)):
-        raise NotCheckedError("this ZIP file is not an exhibit as Lucid writes it: unpack it, and name the proof in it")
-    require("proof.tar" in names, "the exhibit has no proof")
+def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
+    """Return the files of an exhibit by their paths, without a directory that holds them all."""
+    members = [(name, opener) for name, opener in members if not re.search(IGNORED, name)]
+    top = os.path.commonprefix([name for name, _ in members]).rfind("/") + 1  # noqa: RUF071
+    files = {name[top:]: opener for name, opener in members}
+    if "lucid-exhibit" not in files and not ("proof.tar" in files and {"facts.html", "trail.jsonl"} & files.keys()):
+        raise NotCheckedError("this is not an exhibit: unpack it if it is packed, and name the exhibit or proof in it")
+    require(len(files) == len(members), "a file is in the exhibit twice")
+    require("proof.tar" in files, "the exhibit has no proof")
+    return files
+
+
+def unpack(source: IO[bytes] | Path, stack: ExitStack) -> tuple[IO[bytes], str, dict[str, Opener]]:
+    """Return the bundle in a file or directory, the kind of its packaging, and the files if it is an exhibit."""
+    if isinstance(source, Path):
+        paths = [path for path in source.rglob("*") if path.is_symlink() or not path.is_dir()]
+        exhibit = exhibit_files([(path.relative_to(source).as_posix(), partial(path.open, "rb")) for path in paths])
+    else:
+        start = source.read(4096)
+        if b"\0" not in start and b"<!doctype html" in start.lower():
+            return io.BytesIO(unpack_page(start + source.read())), "page", {}
+        if not start.startswith(b"PK\3\4"):
+            return source, "", {}
+        archive = stack.enter_context(zipfile.ZipFile(source))
+        exhibit = exhibit_files([(name, partial(archive.open, name)) for name in archive.namelist()])
     proof = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
-    with archive.open("proof.tar") as member:
+    with exhibit["proof.tar"]() as member:
         shutil.copyfileobj(member, proof)
-    return proof, "exhibit", archive
+    return proof, "exhibit", exhibit
 
 
 def check_records(bundle: Bundle) -> list[Record]:
@@ -964,8 +984,8 @@ def check_records(bundle: Bundle) -> list[Record]:
     return check_handover(bundle) if "handover.cbor" in bundle.files else []
 
 
-def check_file(file: IO[bytes], ask_passphrase: Callable[[], str], streams: list[IO[bytes]]) -> Result:
-    """Check a file. If there is a passphrase, decrypt its video, audit trail and sound into three empty files."""
+def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], streams: list[IO[bytes]]) -> Result:
+    """Check a file or an exhibit's directory. With a passphrase, decrypt its streams into three empty files."""
     with ExitStack() as stack:
         proof, packaging, exhibit = unpack(file, stack)
         bundle = Bundle(proof)
@@ -973,7 +993,7 @@ def check_file(file: IO[bytes], ask_passphrase: Callable[[], str], streams: list
         passphrase = ask_passphrase() if recipients and bundle.present else ""
         if not passphrase:
             if bundle.is_excerpt or exhibit:
-                raise NotCheckedError(LOCKED)
+                raise NotCheckedError(LOCKED if recipients else NO_RECIPIENT)
             return Result(bundle, packaging, is_decrypted=False, spans=[])
         secret = unlock(bundle.opening["session"], recipients, passphrase)
         spans = []
@@ -982,9 +1002,8 @@ def check_file(file: IO[bytes], ask_passphrase: Callable[[], str], streams: list
                 spans.append(check_runs(bundle, stream, decrypt_runs(bundle, stream, secret, output), output))
             else:
                 decrypt_stream(bundle, stream, secret, output)
-        if exhibit:
-            compare_exhibit(exhibit, bundle, streams)
-        return Result(bundle, packaging, is_decrypted=True, spans=spans)
+        video_sha256 = compare_exhibit(exhibit, bundle, streams) if exhibit else ""
+        return Result(bundle, packaging, is_decrypted=True, spans=spans, video_sha256=video_sha256)
 
 
 def contradicted_end(bundle: Bundle) -> int | None:
@@ -1039,6 +1058,7 @@ def describe_content(result: Result) -> Iterator[str]:
         yield "Not checked: the decrypted content, which takes a playable file and its passphrase"
     if result.packaging == "exhibit":
         yield "Exhibit: video.mp4, trail.jsonl and the timestamps' files are those of the proof"
+        yield f"SHA-256 of video.mp4: {result.video_sha256}"
         yield "Not checked: trail.txt and facts.html; read trail.jsonl instead, or use `lucid-node verify`"
     if result.packaging == "page":
         yield "Not checked: the page around the proof; do not rely on what a browser shows, but watch what --out writes"
@@ -1061,7 +1081,7 @@ def read_passphrase(path: str | None) -> str:
 def write_streams(result: Result, streams: list[IO[bytes]], directory: str) -> None:
     """Create a directory with the decrypted streams."""
     if not result.is_decrypted:
-        raise NotCheckedError(LOCKED)
+        raise NotCheckedError("--out needs a playable file and its passphrase: add --passphrase-file FILE")
     os.mkdir(directory, 0o700)
     for stream in result.bundle.opening["streams"]:
         with open(os.path.join(directory, ("video.mp4", "audit.jsonl", "sound.mp4")[stream]), "xb") as output:
@@ -1072,20 +1092,27 @@ def write_streams(result: Result, streams: list[IO[bytes]], directory: str) -> N
 def main(argv: list[str] | None = None) -> int:
     """Check the file that the arguments name, print the verdict and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("file", metavar="FILE", help="a proof bundle, an excerpt, a proof page or an exhibit")
+    parser.add_argument("file", metavar="FILE", help="a bundle, an excerpt, a page, or an exhibit's ZIP or directory")
     parser.add_argument("--passphrase-file", metavar="FILE", help="read the passphrase from its first line")
     parser.add_argument("--out", metavar="DIR", help="create this directory with the decrypted streams")
     options = parser.parse_args(argv)
+    path = Path(options.file)
     try:
         with ExitStack() as stack:
-            file = stack.enter_context(open(options.file, "rb"))
+            file = path if path.is_dir() else stack.enter_context(path.open("rb"))
             streams: list[IO[bytes]] = [stack.enter_context(tempfile.TemporaryFile()) for _ in STREAMS]
             result = check_file(file, lambda: read_passphrase(options.passphrase_file), streams)
             if options.out is not None:
                 write_streams(result, streams, options.out)
         code, report = 0, [*describe_records(result.bundle), *describe_content(result)]
+        beside = ("lucid-exhibit", "video.mp4", "facts.html", "trail.jsonl")
+        if result.packaging != "exhibit" and any((path.parent / name).exists() for name in beside):
+            report[0] = f"PROOF ONLY: {report[0]}, but the video beside it was NOT compared"
+            report.insert(1, f"  To compare it, name the exhibit's directory instead: {path.absolute().parent}")
     except NotValidError as error:
         code, report = 1, [f"NOT VALID: {error}"]
+    except zipfile.BadZipFile:
+        code, report = 3, ["NOT CHECKED: the ZIP file is cut off or damaged: copy it again, or ask for the original"]
     except (NotCheckedError, OSError) as error:
         code, report = 3, [f"NOT CHECKED: {error}"]
     except (Exception, KeyboardInterrupt) as error:

@@ -223,3 +223,46 @@ def test_a_changed_file_of_an_exhibit_is_not_valid_despite_new_checksums(checker
     changed.seek(0)
     with pytest.raises(checker.NotValidError, match=name):
         checker.check_file(changed, (EXHIBITS / "passphrase").read_text, [io.BytesIO() for _ in checker.STREAMS])
+
+
+@pytest.mark.parametrize("is_altered", [False, True])
+def test_the_video_of_an_unpacked_or_repacked_exhibit_is_compared_or_said_not_to_be(
+    checker, tmp_path, capsys, is_altered
+):
+    def check(path):
+        return checker.main([str(path), "--passphrase-file", str(EXHIBITS / "passphrase")]), capsys.readouterr().out
+
+    directory = tmp_path / "exhibit"
+    shutil.unpack_archive(EXHIBITS / "session.zip", directory)
+    (directory / ".DS_Store").touch()
+    video = (directory / "video.mp4").read_bytes()
+    if is_altered:
+        (directory / "video.mp4").write_bytes(flipped(video, 100))
+    for path in (directory, shutil.make_archive(tmp_path / "again", "zip", tmp_path, "exhibit")):
+        code, output = check(path)
+        if is_altered:
+            assert (code, output) == (1, "NOT VALID: video.mp4 is not the video of the proof\n")
+        else:
+            assert (code, output.splitlines()[0]) == (0, "INTACT")
+            assert f"SHA-256 of video.mp4: {hashlib.sha256(video).hexdigest()}\n" in output
+
+    verdict, advice, *_ = check(directory / "proof.tar")[1].splitlines()
+    assert verdict == "PROOF ONLY: INTACT, but the video beside it was NOT compared"
+    assert advice.endswith(str(directory))
+
+    (directory / "other.mp4").touch()
+    assert check(directory) == (1, "NOT VALID: files were added to the exhibit or removed from it: ['other.mp4']\n")
+
+
+def test_a_path_that_is_twice_in_an_exhibit_is_not_valid(run):
+    exhibit = io.BytesIO((EXHIBITS / "session.zip").read_bytes())
+    with zipfile.ZipFile(exhibit, "a") as archive, pytest.warns(UserWarning, match="Duplicate"):
+        archive.writestr("video.mp4", archive.read("video.mp4"))
+    assert run(exhibit.getvalue()) == (1, "NOT VALID: a file is in the exhibit twice\n")
+
+
+def test_a_missing_passphrase_and_a_truncated_exhibit_are_explained(run):
+    exhibit = (EXHIBITS / "session.zip").read_bytes()
+    for content, cause in ((exhibit, "the passphrase is needed"), (exhibit[:20_000], "the ZIP file is cut off")):
+        code, output = run(content)
+        assert (code, output.startswith(f"NOT CHECKED: {cause}")) == (3, True), output
