@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from node.exits import CommandError
 from node.home.data_directory import Home
-from node.text.console import Console
+from node.text.console import Console, shell_word
 from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
@@ -22,10 +22,10 @@ def mention_overdue_backup(home: Home, console: Console) -> None:
 
 
 def offer_login_start(home: Home, console: Console, passphrase_file: str | None) -> None:
-    """Offer to start Lucid at login, after backups were set up on a desktop. A script is told the command instead."""
+    """Offer to start Lucid at login, after a set-up or restore of backups on a desktop. A script gets the command."""
     from node.jobs.start_at_login import enable_login_start, login_start  # only the set-up needs it
 
-    later = "to start Lucid whenever you log in, run `lucid-node open --at-login`"
+    later = f"to start Lucid whenever you log in, run `lucid-node open --at-login --home {shell_word(home.path)}`"
     try:
         if not login_start(home).is_offered:
             return

@@ -14,6 +14,7 @@ from node.backup.storage.snapshots import snapshot_id
 from node.backup_destinations.registry import read_access, remember_destination
 from node.commands import date_options
 from node.commands.backups.output import count_sessions, progress_reporter
+from node.commands.backups.reminders import offer_login_start
 from node.commands.backups.selection import (
     add_destination_options,
     add_node_option,
@@ -89,6 +90,8 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
     came = replace(came, faults=(*choice.faults, *came.faults))
+    if request.replaces_original is not False:
+        offer_login_start(target, console, args.vault_passphrase_file or args.passphrase_file)
     console.result(
         {
             "home": str(target.path),
@@ -172,6 +175,8 @@ def end_trial(args: argparse.Namespace, home: Home, console: Console) -> int:
         (console.warn if erasure.remaining else console.say)(erasure.message)
     if was_trial and home.config().store_chunks_to:
         console.say("To let it delete offloaded recordings as well, run `lucid-node store claim-chunks`.")
+    if was_trial and not args.yes:
+        offer_login_start(home, console, args.passphrase_file)
     console.result({"was_trial": was_trial, "deleted": deleted})
     return DONE
 

@@ -10,6 +10,7 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.exits import CheckFailedError, CommandError
+from node.jobs.start_at_login import login_start
 from node.wallet.sign_in_factors import otpauth
 from node.web.auth import Form, visitor
 from node.web.errors import status_of_error
@@ -67,6 +68,8 @@ async def step_page(request: Request, error: CommandError | None = None, link: s
         values["may_restore"] = await trio.to_thread.run_sync(steps.may_restore)
     if steps.step is SetupStep.RESTORE:
         values |= await trio.to_thread.run_sync(restore_picker, request.query_params.get("folder"))
+    if steps.step is SetupStep.RESTORING and steps.restoration and steps.restoration.result:
+        values["login"] = await trio.to_thread.run_sync(login_start, steps.home)
     if error is None:
         return page(request, "setup.html", values)
     refused = replace(request.app.state.last_form, refusals=refusals_of(error))
@@ -182,5 +185,7 @@ async def finish_restore(request: Request, sent: Form) -> Response:
     """Start the restored node."""
     answer = {"yes": True, "no": False}.get(sent["replaces"])
     add_log_details(request, replaces_original=str(answer is True).lower())
-    await trio.to_thread.run_sync(lambda: _steps(request).finish_restore(replaces_original=answer))
+    await trio.to_thread.run_sync(
+        lambda: _steps(request).finish_restore(replaces_original=answer, at_login="at_login" in sent)
+    )
     return see_other("/setup")

@@ -8,6 +8,7 @@ from node.backup.restores.target import check_target
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.trial_restore import answer_trial
+from node.jobs.start_at_login import enable_login_start
 from node.sessions.keys.key_export import check_export, export
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
@@ -134,9 +135,11 @@ class SetupSteps:
             self.step = SetupStep.RESTORE
             raise failure
 
-    def finish_restore(self, *, replaces_original: bool | None) -> None:
-        """Start the daemon with the restored keys, if they are there."""
+    def finish_restore(self, *, replaces_original: bool | None, at_login: bool = False) -> None:
+        """Start the daemon with the restored keys, if they are there. A declared trial does not start at login."""
         if self.restoration is not None and self.restoration.result is not None:
+            if at_login and replaces_original is not False:
+                enable_login_start(self.home)
             with explain_os_errors(f"{self.home.backups} cannot be written"):
                 answer_trial(self.home.backups, replaces_original=replaces_original)
             self.unlock(self.restoration.source.passphrase)
