@@ -29,6 +29,8 @@ class StoredCredential(TypedDict, total=False):
     secret: str
     of: str
     """The hash of the TOTP secret that a login's account had."""
+    launcher: bool
+    """Whether the desktop's launcher created this link, or the link of this login."""
     session: str
     until: float
     scopes: list[str]

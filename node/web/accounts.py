@@ -72,6 +72,8 @@ class Visitor:
     scopes: frozenset[Scope]
     csrf: str = ""
     """The CSRF token that the user's forms must carry; empty for programs."""
+    is_launcher: bool = False
+    """Whether this is the launcher's login without an account, which anyone at the desktop can get."""
 
 
 class Accounts:
@@ -198,7 +200,7 @@ class Accounts:
 
         Raises DamagedFileError, so that damage does not turn an account into that operator.
         """
-        link = StoredCredential(role="operator", until=self._now() + LINK_S)
+        link = StoredCredential(role="operator", until=self._now() + LINK_S, launcher=True)
         if name := launcher_account(self._folder):
             self.set_local_account(name)  # replaces a lost note, and adds the copy that 0.4.0 did not write
             link["name"] = name
@@ -211,7 +213,7 @@ class Accounts:
         if self._delete("links", key) and record is not None and record["until"] > self._now():
             if "name" in record:
                 return self.login_for(record["name"])
-            return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
+            return self._issue("logins", record | {"name": "", "until": self._now() + LOGIN_S})
         raise CheckFailedError(
             "this link was already used or is over 15 minutes old: create another with `lucid-node web link`",
             ErrorId.SIGN_IN_LINK_EXPIRED,
@@ -306,7 +308,7 @@ class Accounts:
         account = self._read("accounts", name) if name else record
         if account is None or (name and _digest(account["secret"]) != record["of"]):
             return None  # the account was removed; a new one may have the same name
-        return Visitor(name, ROLES[account["role"]], _digest(f"csrf {login}"))
+        return Visitor(name, ROLES[account["role"]], _digest(f"csrf {login}"), record.get("launcher", False))
 
     def sign_out(self, login: str) -> None:
         """Delete a login."""

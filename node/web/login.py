@@ -64,8 +64,8 @@ async def show_link(request: Request, secret: str) -> Response:
 
 @link_router.post("/link/{secret}", dependencies=[logs("sign in with link")])
 async def sign_in_with_link(request: Request, secret: str) -> Response:
-    """Sign in with a one-time link."""
-    return _start_login(request, accounts(request).redeem_link(secret))
+    """Sign in with a one-time link, and continue to the page that it names."""
+    return _start_login(request, accounts(request).redeem_link(secret), own_page(request.query_params.get("next", "")))
 
 
 @router.post("/logout", dependencies=[logs("sign out")])

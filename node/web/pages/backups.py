@@ -30,6 +30,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.folders import backup_places, browse
 from node.web.forms.state import refused_form
+from node.web.owner_check import confirms_with_passphrase
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.sections import group_forms
@@ -113,6 +114,7 @@ async def show_backups(
     doing = values["job"]["doing"]
     may_change = bool(who.csrf) and Scope.OPERATE in who.scopes and (not doing or refused_form(request))
     forms = await ask.run_in_thread(_form_values, folder) if may_change else {}
+    forms["may_confirm"] = may_change and (bool(who.name) or confirms_with_passphrase(request, who))
     answer = page(
         request, "backups.html", {**values, **forms}, may_change=may_change, saved=saved, coverage_days=COVERAGE_DAYS
     )

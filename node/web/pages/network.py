@@ -24,6 +24,7 @@ from node.web.auth import Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.forms.refusals import about_field
+from node.web.owner_check import check_launcher
 from node.web.rendering import page, restart_page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.network import offered_gb
@@ -82,7 +83,7 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
 async def join_from_form(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Join a network with an invitation or a network file. The daemon notices it and restarts.
 
-    An account confirms this with its TOTP code. A sign-in link has none, and is how a new user first joins.
+    An account confirms this with its TOTP code, and the launcher's login with the vault's passphrase.
     """
     replicas_gb = offered_gb(sent)
     link = sent["invitation"].strip()
@@ -91,6 +92,7 @@ async def join_from_form(request: Request, ask: DaemonClientDep, who: Authentica
         raise UsageError("no network was given: paste an invitation or choose a network file", ErrorId.NETWORK_MISSING)
     if who.csrf and who.name:
         await check_totp(request, who, sent)
+    await check_launcher(request, who, sent)
     with about_field("invitation" if link else "network"):
         terms = await ask.run_in_thread(join, data, replicas_gb)
     return restart_page(request, "/", joined=terms.genesis.name, storage=storage_fields(terms))

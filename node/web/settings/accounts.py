@@ -16,6 +16,7 @@ from node.web.errors import forms_on
 from node.web.forms.refusals import field_error
 from node.web.forms.state import refused_form
 from node.web.login import PASSPHRASE_CHECKS, set_login
+from node.web.owner_check import check_launcher
 from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
@@ -64,7 +65,9 @@ async def add_account(request: Request, who: Authenticated, sent: Form) -> Respo
     name = known.check_unused(sent["name"])
     passphrase = validate_new_passphrase(sent["passphrase"], sent["again"])
     known.check_authenticator(sent["secret"], sent["new_code"])
-    if not is_first:
+    if is_first:
+        await check_launcher(request, who, sent)
+    else:
         await check_totp(request, who, sent)
     codes = await trio.to_thread.run_sync(
         lambda: _enrol(known, sent, passphrase, is_first=is_first), limiter=PASSPHRASE_CHECKS

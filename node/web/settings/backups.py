@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from blake3 import blake3
-from fastapi import APIRouter, Request
+from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments
@@ -25,11 +25,12 @@ from node.home.settings import Config
 from node.home.settings_file import SettingsEdit
 from node.jobs.start_at_login import disable_login_start, enable_login_start
 from node.text.value_parsers import line
-from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_totp
+from node.web.auth import OPERATOR, Authenticated, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.folders import picked_folder
 from node.web.forms.refusals import about_field, field_error
+from node.web.owner_check import check_owner
 from node.web.pages.i18n import translatable
 from node.web.rendering import see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
@@ -134,7 +135,7 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
     """Test and add a destination, and start a backup to it."""
     config, shared, keys = await ask.run_in_thread(_prepare, sent)
     add_log_details(request, changed=describe_changes({"backup_to": config.backup_to}))
-    await check_totp(request, who, sent)
+    await check_owner(request, who, sent)
     await ask.run_in_thread(_test_and_add, config, shared, keys, sent["name"].strip())
     with suppress(UsageError):  # a standalone node must restart to run tor, which the next page offers
         await ask(BACKUPS, BackupsArguments(do="backup"))
@@ -158,7 +159,7 @@ async def rename_backup_destination(ask: DaemonClientDep, sent: Form) -> Respons
     return see_other("/backups")
 
 
-@router.post("/retire", dependencies=[requires_totp, logs("backup retire")])
+@router.post("/retire", dependencies=[Depends(check_owner), logs("backup retire")])
 async def retire_backup_destination(ask: DaemonClientDep, sent: Form) -> Response:
     """Stop using a destination, or forget one that no longer exists."""
     await ask.run_in_thread(lambda home: retire_destination(home, sent["name"], destroyed="destroyed" in sent))
