@@ -22,6 +22,7 @@ from node.daemon.features.store_jobs import StoreJobs
 from node.daemon.local_status import RELEASE
 from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
+from node.home.data_directory import is_supervised
 from node.network_spec.membership import no_network_error
 from node.runtime.log import EventLog
 from node.sessions import summaries
@@ -127,6 +128,7 @@ class StandaloneStatusApi:
             },
             "offsets": {},
             "steps": 0,
+            "supervised": is_supervised(),
             "identity_twice": False,
         }
 

@@ -20,7 +20,7 @@ from node.daemon.storage_services import StorageServices
 from node.exits import UnavailableError, UsageError
 from node.health import calls
 from node.health.metrics import format_metrics
-from node.home.data_directory import Home
+from node.home.data_directory import Home, is_supervised
 from node.net.host import Host
 from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
@@ -165,6 +165,7 @@ class StatusApi:
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,
+            "supervised": is_supervised(),
             "failures": local_status.count_failures(
                 daemon.parts, [server.serving for server in (daemon.control, daemon.rpc) if server is not None]
             ),

@@ -163,6 +163,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     steps: Annotated[int, "Steps of the peer state machine."]
     failures: Annotated[dict[str, int], "Unexpected errors since the process started, by component."]
     identity_twice: Annotated[bool, "Whether another process is using this node's keys."]
+    supervised: NotRequired[Annotated[bool, "Whether the process was started with `LUCID_SUPERVISED=1`."]]
 
 
 STATUS: Final = DaemonCall(

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, cast
+from urllib.parse import unquote
 
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.files.failures import FAILURES_DIRECTORY
@@ -64,6 +65,8 @@ class Home:
     """The encrypted keys (node/wallet/vault)."""
     tpm = _HomePath("vault.tpm")
     """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
+    keyring = _HomePath("vault.keyring")
+    """The vault's passphrase, encrypted for the desktop's keyring, if that is enabled (node/wallet/keyring)."""
     node_id = _HomePath("node-id")
     """The public node ID in hex, which `init` writes so that `network join` can print it without a passphrase."""
     eras = _HomePath("eras")
@@ -534,9 +537,25 @@ def session_bus() -> str:
     return os.environ.get("DBUS_SESSION_BUS_ADDRESS") or f"unix:path={_runtime_directory()}/bus"
 
 
+def keyring_paths() -> list[Path]:
+    """Return the directories of the desktop's keyring and the sockets that lead to it. Some may not exist."""
+    shares = {desktop_entries().parent, _user_home() / ".local" / "share"}
+    return [
+        *(share / name for share in shares for name in ("keyrings", "kwalletd")),
+        *(Path(_runtime_directory(), name) for name in ("keyring", "bus")),
+        *map(Path, filter(None, [os.environ.get("GNOME_KEYRING_CONTROL")])),
+        *(Path(unquote(path)) for path in re.findall(r"[:,]path=([^,;]+)", session_bus())),
+    ]
+
+
 def may_notify_desktop() -> bool:
     """Return whether this process belongs to a login or a systemd unit. One with an emptied environment does not."""
     return any(map(os.environ.get, ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR", "INVOCATION_ID")))
+
+
+def is_supervised() -> bool:
+    """Return whether a container or the owner's own unit says that it starts the node at boot (LUCID_SUPERVISED)."""
+    return os.environ.get("LUCID_SUPERVISED") == "1"
 
 
 def pipewire_socket() -> str:

@@ -11,8 +11,10 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
+from node.backup_destinations.cache import has_old_passphrase
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_receipts, unrecorded_backup_time
+from node.exits import CommandError
 from node.sessions import summaries
 from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS
@@ -21,6 +23,7 @@ from node.sessions.replicas.placement import DOSSIERS, STANDING, stored_replicat
 from node.sessions.replicas.replication_status import TOTALS, read_standing, read_totals
 from node.store.reading import Reader
 from node.text.console import format_time
+from node.wallet.vault import needs_passphrase
 
 Level = Literal["replicated", "backed_up", "unconfirmed", "unprotected"]
 """`unconfirmed` means that the session is older than a backup that left no receipt."""
@@ -113,6 +116,21 @@ class KnownBackups:
                 summary = summaries.read_row((started, session), value)
                 totals["overdue"] = summary is not None and (summary.ended or now) < expected
         return totals
+
+
+def without_second_copy(totals: ProtectionTotals) -> int:
+    """Count the sessions that are not known to survive the loss of this disk."""
+    return totals["unprotected"] + totals["unconfirmed"]
+
+
+def are_keys_backed_up(state: Path, vault: Path) -> bool:
+    """Return whether a backup on another disk has the current vault. One without a passphrase is never backed up."""
+    try:
+        changed = vault.stat().st_mtime_ns // 1_000_000
+        newer = [receipt for receipt in load_receipts(state) if receipt.is_protection and receipt.made >= changed]
+        return any(not has_old_passphrase(state, each.key) for each in newer) and needs_passphrase(vault.read_bytes())
+    except (OSError, CommandError):  # the check of the vault reports it
+        return False
 
 
 def _copy_at(receipt: BackupReceipt) -> BackupCopy:

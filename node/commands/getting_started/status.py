@@ -2,6 +2,7 @@
 
 import argparse
 from collections.abc import Iterator
+from dataclasses import asdict
 from typing import Final
 
 from consensus.replicas.placement import REPLICAS
@@ -24,6 +25,7 @@ from node.health.status import (
     restart_notice,
     status_of,
 )
+from node.health.verdict import Verdict, status_verdict
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.credit_limit import describe_uncredited
@@ -64,14 +66,21 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     else:
         lines = _stopped_lines(status, backups)
-    for line in lines:
+    verdict = status_verdict(home, status)
+    for line in _after_verdict(verdict, [*lines]):
         console.say(line)
     if status["running"] and (notice := restart_notice(status)):
         console.warn(notice)
-    console.result(status if status["network"] else {**status, "network": None, "network_id": None})
+    no_network = {} if status["network"] else {"network": None, "network_id": None}
+    console.result({**status, **no_network, "verdict": asdict(verdict)})
     if status["network_damage"]:
         return USAGE
     return DONE if status["running"] else UNAVAILABLE
+
+
+def _after_verdict(verdict: Verdict, lines: list[str]) -> list[str]:
+    is_repeated = any(verdict.details in line for line in lines)
+    return [*filter(None, (verdict.sentence, verdict.remedy, "" if is_repeated else verdict.details)), "", *lines]
 
 
 def _running_lines(
@@ -384,6 +393,7 @@ def define_status(parser: CommandParser) -> None:
     """Define `lucid-node status`."""
     parser.describe(
         not_logged(status),
+        "Begins with one sentence: that all is well, or the worst problem with its remedy. "
         "If the node is not running, shows the state on disk and exits with 3. A damaged network file also gives 3.",
         examples=["lucid-node status", "lucid-node status --json"],
     )

@@ -9,7 +9,7 @@ import os
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,29 +17,25 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.alerts.findings import Finding
-from node.alerts.rules import RULES
-from node.alerts.state import load_health_state
-from node.backup.upkeep import BACKUP, BACKUP_LANE
 from node.backup_destinations.registry import DIRECTORY as RECEIPTS
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError
-from node.files.failures import activity_for
-from node.health.calls import STATUS
+from node.health.calls import STATUS, DaemonStatus
 from node.health.doctor import check_daemon, machine_checks, run_checks, status_findings
 from node.health.isolation import reaches_no_member
 from node.health.status import StoredStatus, protection_status, status_of, stored_status
-from node.health.upkeep_catalog import UPKEEP
+from node.health.verdict import ENGLISH, Wording, decide_verdict, is_volunteer, name_backup_work, remembered_findings
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.sessions.protection import KnownBackups
 from node.sessions.recording.pause_control import recorder_state, screen_recorders
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sharing.calls import DESKS
-from node.web.accounts import Accounts
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
-from node.web.rendering import page
+from node.web.rendering import localizer_of, page
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages.descriptions import titles_of
 
@@ -57,8 +53,6 @@ class Diagnosis:
     stored: StoredStatus
     findings: tuple[tuple[str, Finding], ...]
     """Each finding with the name of its check."""
-    alerts: tuple[tuple[frozenset[str], Finding], ...]
-    """Each firing alert, after the codes of the findings that would report the same problem."""
 
 
 class HomeWithDefaults(Home):
@@ -102,15 +96,9 @@ def _changed_at(path: Path) -> int:
 def _diagnose(home: Home) -> Diagnosis:
     home.check()
     checks = {name: check for name, check in machine_checks().items() if name != "daemon"}
-    firing = load_health_state(home).firing
     return Diagnosis(
         stored_status(HomeWithDefaults(home.path)),
         tuple((name, finding) for name, findings in run_checks(home, checks) for finding in findings),
-        tuple(
-            (frozenset(rule.codes), Finding(rule.codes[0], firing[rule.alert].says))
-            for rule in RULES
-            if rule.alert in firing
-        ),
     )
 
 
@@ -119,7 +107,8 @@ async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     """Show the home page. Browsers send Cache-Control when the user reloads a page, which repeats all checks."""
 
     def read(home: Home) -> dict[str, object]:
-        values = overview(home, request.app.state.diagnoses, is_reloaded="cache-control" in request.headers)
+        is_reloaded = "cache-control" in request.headers
+        values = overview(home, request.app.state.diagnoses, is_reloaded=is_reloaded, words=localizer_of(request))
         return values | {"titles": titles_of(request, values["labels"])}
 
     return page(request, "overview.html", await ask.run_in_thread(read))
@@ -131,18 +120,20 @@ async def show_history(request: Request, ask: DaemonClientDep, period: str = "da
     return page(request, "history.html", history=await ask.run_in_thread(charts_of, period))
 
 
-def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str, Any]:
-    """Return the data of `status` and `doctor`, and what is running. Blocks."""
+def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool, words: Wording = ENGLISH) -> dict[str, Any]:
+    """Return the verdict, the data of `status` and `doctor`, and what is running. Blocks."""
     diagnosis = diagnoses.current(is_forced=is_reloaded)
     home = HomeWithDefaults(home.path)
     status: Mapping[str, Any]
+    daemon: DaemonStatus | None
     try:
         reported = ask(home.path, STATUS)
     except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError):
         status = status_of(home)
         ((_, of_daemon),) = run_checks(home, {"daemon": check_daemon})
-        annotations, desks = {}, []
+        daemon, annotations, desks = None, {}, []
     else:
+        daemon = reported
         status = {"running": True, **reported, **diagnosis.stored}
         if reported["sessions_replicated"] != diagnosis.stored["protection"]["replicated"]:
             status = {**status, **protection_status(home)}  # replication changes no file that a diagnosis watches
@@ -153,14 +144,17 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
     findings = [(name, finding) for name, finding in diagnosis.findings if finding.code != "network.none"]
     findings += [("daemon", finding) for finding in of_daemon]
     seen = {finding.code for _, finding in findings}
-    findings += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
-    findings = _name_backup_work(findings, diagnosis.stored["failed_work"])
+    findings += [("daemon", finding) for finding in remembered_findings(home) if finding.code not in seen]
+    findings = name_backup_work(findings, diagnosis.stored["failed_work"])
+    verdict = decide_verdict(home, status["protection"], (finding for _, finding in findings), daemon, words)
     newest = _newest(home, status["newest"], annotations)
     shared = {desk["session"] for desk in desks}
     recorders = [folder for folder in screen_recorders(home.journals).values() if folder.name not in shared]
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
-        "has_accounts": bool(Accounts(home.web).damage("accounts") or Accounts(home.web).all()),
+        "verdict": verdict,
+        "is_volunteer": is_volunteer(home),
+        "has_replica_fault": DISK_FAILURE in status["failed_work"],
         "findings": sorted(findings, key=lambda item: not item[1].stops),
         "labels": {
             row["session"]: annotations[row["session"]]["label"] if row["session"] in annotations else ""
@@ -170,18 +164,6 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool) -> dict[str
         "has_destination": bool(home.config().backup_to),
         "recorders": [recorder_state(folder) for folder in recorders],
     }
-
-
-def _name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[str, str]) -> list[tuple[str, Finding]]:
-    """Give the failed jobs that work on backups a code of their own, for which the page has advice and a link."""
-    messages = {failed_work.get(activity_for("upkeep", job.name)) for job in UPKEEP.jobs if job.lane == BACKUP_LANE}
-    if any(finding.code == "backup.failed" for _, finding in findings):
-        repeated = failed_work.get(activity_for("upkeep", BACKUP.name))
-        findings = [(name, finding) for name, finding in findings if finding.mend != repeated]
-    return [
-        (name, replace(finding, code="work.backups") if finding.mend in messages else finding)
-        for name, finding in findings
-    ]
 
 
 def _newest(home: Home, rows: Sequence[Any], annotations: Mapping[str, Any]) -> list[dict[str, Any]]:

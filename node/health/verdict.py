@@ -1,0 +1,301 @@
+"""The verdict: the one sentence with which the home page and `status` begin.
+
+It says "safe" or "healthy" only if that is true now, was checked lately, and will be kept true after a reboot.
+Otherwise it names the worst problem and its remedy.
+"""
+
+import os
+import shlex
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final, Literal, Protocol
+
+from node.alerts import Severity
+from node.alerts.advice import advice_for, worst_first
+from node.alerts.findings import Finding
+from node.alerts.rules import HOUR_MS, RULES
+from node.alerts.state import load_health_state
+from node.backup.upkeep import BACKUP, BACKUP_LANE
+from node.exits import CommandError
+from node.files.failures import activity_for, load_failures
+from node.health import check_home
+from node.health.calls import DaemonStatus
+from node.health.isolation import reaches_no_member
+from node.health.status import NodeStatus
+from node.health.upkeep_catalog import UPKEEP
+from node.home import data_directory
+from node.home.data_directory import Home
+from node.sessions.protection import KnownBackups, ProtectionTotals, without_second_copy
+from node.text.console import size, span
+from node.volunteering.owners import owners_on_disk
+from pipeline.clock import wall_ms
+
+STALE_MS: Final = 3 * HOUR_MS
+"""An older health check no longer counts."""
+_CHECKED_EACH_TIME: Final = (
+    *("backup.", "drill.", "lease.", "retention.", "sessions.", "store.", "upkeep.", "work.", "replicas.disk"),
+    *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness."),
+)
+"""The beginnings of the codes that are never taken from the last health check, because they may be solved by now."""
+_CRITICAL: Final = frozenset(code for rule in RULES if rule.severity is Severity.CRITICAL for code in rule.codes)
+_ALERTING: Final = frozenset(code for rule in RULES if rule.severity is not Severity.INFO for code in rule.codes)
+_UNCOPIED: Final = frozenset({"sessions.unprotected", "backup.unconfirmed"})
+"""The findings that only repeat that recordings have no second copy."""
+_DOUBTS: Final = frozenset({"drill.due", "work.backups"})
+"""The findings that show no loss, but leave open whether a restore would work."""
+
+
+class Wording(Protocol):
+    """The language of a verdict."""
+
+    def gettext(self, english: str, **values: object) -> str:
+        """Translate a text and fill in its placeholders."""
+
+    def ngettext(self, singular: str, plural: str, count: int, **values: object) -> str:
+        """Translate a text in the plural form for `count`."""
+
+    def size(self, count: int, /) -> str:
+        """Format a number of bytes."""
+
+    def length(self, ms: int, /) -> str:
+        """Format a duration."""
+
+
+class _English:
+    size = staticmethod(size)
+    length = staticmethod(span)
+
+    def gettext(self, english: str, **values: object) -> str:
+        return english.format(**values) if values else english
+
+    def ngettext(self, singular: str, plural: str, count: int, **values: object) -> str:
+        return (singular if count == 1 else plural).format(count=f"{count:,}", **values)
+
+
+ENGLISH: Final[Wording] = _English()
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The state of a node in one sentence."""
+
+    level: Literal["good", "idle", "problem"]
+    code: str
+    """The code of the finding that it reports, or a word without a dot, such as "safe"."""
+    sentence: str
+    remedy: str = ""
+    page: str = "/"
+    """The page of the web UI that helps."""
+    details: str = ""
+    """The message for a terminal, with its commands. It is always in English."""
+
+
+def status_verdict(home: Home, status: NodeStatus) -> Verdict:
+    """Return the verdict for `status`, which has no time for all the checks of `doctor`. Raises CommandError."""
+    findings = remembered_findings(home)
+    if status["network_damage"]:
+        findings.append(Finding("file.damaged", status["network_damage"], stops=True))
+    if not status["running"] and status["daemon"] == "frozen":
+        findings.append(Finding("daemon.frozen", status["reason"], stops=True))
+    checks = check_home.check_failures, check_home.records, check_home.check_backup, check_home.check_restore_test
+    for check in (check_home.vault_file, *checks):
+        try:
+            findings += check(home)
+        except (CommandError, OSError) as error:
+            findings.append(Finding("file.unusable", str(error), stops=True))
+    if status["running"] and status["network"]:
+        from node.health.doctor import status_findings  # slow to import
+
+        findings += status_findings(status, is_isolated=reaches_no_member(home, status))
+    findings = [finding for _, finding in name_backup_work([("", each) for each in findings], status["failed_work"])]
+    return decide_verdict(home, status["protection"], findings, status if status["running"] else None)
+
+
+def remembered_findings(home: Home) -> list[Finding]:
+    """Return the problems that a recent health check found, except those that each caller checks for itself."""
+    found = {} if _check_age(home) is None else load_health_state(home).found
+    return [
+        Finding(code, message, stops=advice_for(code).stops)
+        for code, message in found.items()
+        if not code.startswith(_CHECKED_EACH_TIME)
+    ]
+
+
+def name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[str, str]) -> list[tuple[str, Finding]]:
+    """Give the failed jobs that work on backups a code of their own, which has its own advice."""
+    messages = {failed_work.get(activity_for("upkeep", job.name)) for job in UPKEEP.jobs if job.lane == BACKUP_LANE}
+    if any(finding.code == "backup.failed" for _, finding in findings):
+        repeated = failed_work.get(activity_for("upkeep", BACKUP.name))
+        findings = [(name, finding) for name, finding in findings if finding.mend != repeated]
+    return [
+        (name, replace(finding, code="work.backups") if finding.mend in messages else finding)
+        for name, finding in findings
+    ]
+
+
+def backups_verdict(home: Home, totals: ProtectionTotals, warnings: Mapping[str, str], words: Wording) -> Verdict:
+    """Return the verdict on the node's own recordings, given the problems of its backups by code."""
+    findings = [*remembered_findings(home), *(Finding(code, message) for code, message in warnings.items())]
+    findings += check_home.check_restore_test(home)
+    return _problem(home, totals, findings, words) or _on_recordings(home, totals, None, words)
+
+
+def decide_verdict(
+    home: Home,
+    totals: ProtectionTotals,
+    findings: Iterable[Finding],
+    daemon: DaemonStatus | None,
+    words: Wording = ENGLISH,
+) -> Verdict:
+    """Return the verdict that fits the node's role. `daemon` is None if none responded. Raises CommandError."""
+    findings = worst_first(findings)
+    if problem := _problem(home, totals, findings, words):
+        return problem
+    if not is_volunteer(home):
+        return _on_recordings(home, totals, daemon, words)
+    if daemon is None or not daemon["network"]:
+        return _reporting(Finding("node.absent", ""), words)
+    if hindrance := next((finding for finding in findings if finding.code in _ALERTING), None):
+        return _reporting(hindrance, words)
+    if totals["replicated"] or totals["backed_up"]:
+        return _on_recordings(home, totals, daemon, words)
+    return _on_storage(home, daemon, words)
+
+
+def is_volunteer(home: Home) -> bool:
+    """Return whether the node offers disk space to a network. Raises CommandError."""
+    return os.path.exists(home.network) and home.config().replicas_gb > 0
+
+
+def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], words: Wording) -> Verdict | None:
+    """Return the worst of what stops the node or endangers data."""
+    grave = worst_first(finding for finding in findings if _is_grave(finding))
+    if stopping := next((finding for finding in grave if finding.stops), None):
+        return _reporting(stopping, words)
+    if locked := _locked_keys_warning(home):
+        sentence = words.gettext("Backups and checks cannot run, because your keys are locked.")
+        remedy = words.gettext("Open Lucid, and enter your passphrase.")
+        return Verdict("problem", "locked", sentence, remedy, details=locked)
+    if not (count := without_second_copy(totals)):
+        return _reporting(grave[0], words) if grave else None
+    sentence = words.ngettext(
+        "{count} recording has no second copy yet.", "{count} recordings have no second copy yet.", count
+    )
+    if cause := next((finding for finding in grave if finding.code.startswith("backup.")), None):
+        advice = _reporting(cause, words)
+        remedy = f"{advice.sentence} {advice.remedy}"
+    elif home.config().backup_to:
+        remedy = words.gettext("Connect a backup disk, and keep Lucid running.")
+    elif os.path.exists(home.network):
+        remedy = words.gettext("Keep Lucid running and connected, or set up backups.")
+    else:
+        remedy = words.gettext("Set up backups: whatever is only on this computer is lost with it.")
+    return Verdict("problem", "uncopied", sentence, remedy, "/backups")
+
+
+def _is_grave(finding: Finding) -> bool:
+    if finding.code in _UNCOPIED:
+        return False
+    return finding.stops or advice_for(finding.code).at_risk or finding.code in _CRITICAL | _DOUBTS
+
+
+def _reporting(finding: Finding, words: Wording) -> Verdict:
+    advice = advice_for(finding.code)
+    sentence, remedy = words.gettext(advice.sentence), words.gettext(advice.remedy)
+    return Verdict("problem", finding.code, sentence, remedy, advice.page, finding.mend)
+
+
+def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | None, words: Wording) -> Verdict:
+    """Return the verdict of an owner all of whose recordings have a second copy."""
+    count, config = totals["replicated"] + totals["backed_up"], home.config()
+    copies = [receipt.destination for receipt in KnownBackups.load(home.backups).receipts if receipt.is_protection]
+    if not count and not (config.backup_to and copies):
+        return Verdict("idle", "empty", words.gettext("Nothing is backed up yet."), page="/backups")
+    if neglect := _neglect(home, daemon, words):
+        return neglect
+    if not count:
+        sentence = words.gettext("Backups are on.")
+    elif totals["replicated"] or config.store_chunks_to or any(copy.is_bucket for copy in copies):
+        sentence = words.ngettext("Your recording is safe.", "Your {count} recordings are safe.", count)
+    else:
+        sentence = words.ngettext(
+            "Your recording is safe on two disks.", "Your {count} recordings are safe on two disks.", count
+        )
+    return Verdict("good", "safe", sentence, page="/backups")
+
+
+def _on_storage(home: Home, daemon: DaemonStatus, words: Wording) -> Verdict:
+    """Return the verdict of a running volunteer's node that has no known problem."""
+    if daemon.get("leaving"):
+        return Verdict("idle", "leaving", words.gettext("This node is leaving the network permanently."))
+    if daemon.get("excluded"):
+        sentence = words.gettext("The voters have excluded this node from storage.")
+        return Verdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")
+    if neglect := _neglect(home, daemon, words):
+        return neglect
+    age = words.length(max(1000, _check_age(home) or 0))
+    if held := [owner["bytes"] for owner in owners_on_disk(home)["owners"] if owner["bytes"]]:
+        sentence = words.ngettext(
+            "Healthy: storing {size} for {count} member, last checked {age} ago.",
+            "Healthy: storing {size} for {count} members, last checked {age} ago.",
+            len(held),
+            size=words.size(daemon["replica_bytes"]),
+            age=age,
+        )
+    else:
+        sentence = words.gettext("Healthy: ready to store for other members, last checked {age} ago.", age=age)
+    return Verdict("good", "healthy", sentence)
+
+
+def _neglect(home: Home, daemon: DaemonStatus | None, words: Wording) -> Verdict | None:
+    """Return why a problem could go unnoticed: nothing has checked lately, or nothing will after a reboot."""
+    if _check_age(home) is None:
+        return Verdict(
+            "problem",
+            "unchecked",
+            words.gettext("Lucid has not checked this computer lately."),
+            words.gettext("Keep Lucid running: it checks by itself within minutes."),
+        )
+    if data_directory.is_supervised() or (daemon and daemon.get("supervised")) or _starts_by_itself(home):
+        return None
+    return Verdict(
+        "problem",
+        "unattended",
+        words.gettext("Lucid will not start again after this computer restarts."),
+        words.gettext("Start it at login, or install it as a service."),
+        "/backups",
+        "run `lucid-node open --at-login` on a desktop, or `sudo lucid-node service install` on a server; "
+        "if a container or your own unit starts the node, set LUCID_SUPERVISED=1 there",
+    )
+
+
+def _check_age(home: Home) -> int | None:
+    """Return the age of the last health check, or None if there is no recent one."""
+    age = wall_ms() - load_health_state(home).looked
+    return age if abs(age) <= STALE_MS else None
+
+
+def _locked_keys_warning(home: Home) -> str | None:
+    if not (failures := load_failures(home.path)):
+        return None
+    from node.jobs.locked_keys import LOCKED_KEYS  # slow to import
+
+    return failures.get(LOCKED_KEYS)
+
+
+def _starts_by_itself(home: Home) -> bool:
+    """Return whether a service or an autostart entry starts a process that runs this data directory's upkeep."""
+    from node.appliance.access_units import ACCESS_UNIT  # all of these are slow to import
+    from node.appliance.service import served_home
+    from node.jobs.start_at_login import has_service, login_start
+
+    if has_service(home) or (served_home(ACCESS_UNIT) == home.path.resolve() and os.path.exists(home.access_on)):
+        return True
+    with suppress(CommandError, ValueError):  # an entry that cannot be read starts nothing
+        if login_start(home).command:
+            return True
+        from node.jobs.at_login import login_recording
+
+        return str(home.path.absolute()) in shlex.split(login_recording().command or "")
+    return False

@@ -1,0 +1,143 @@
+"""The verdict says "safe" or "healthy" only while that is true, and Home and `status` agree on it."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from node.alerts.advice import advice_for
+from node.alerts.findings import Finding
+from node.alerts.state import HealthState, store_health_state
+from node.backup_destinations.cache import mark_old_passphrase
+from node.backup_destinations.registry import load_receipts, save_receipt
+from node.files.failures import clear_failure, report_failure
+from node.health.check_home import check_restore_test
+from node.health.verdict import STALE_MS, decide_verdict
+from node.jobs.locked_keys import LOCKED_KEYS, note_locked_keys
+from node.sessions.protection import ProtectionTotals
+from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.web.pages.i18n import Localizer
+from node.web.pages.overview import Diagnoses, overview
+from pipeline.clock import wall_ms
+from tests.node.backup.machines import Machine, disk, machine
+from tests.node.backup.reports import printed
+from tests.node.health.daemon_status import DAEMON_STATUS
+from tests.node.web.rendering import render
+
+__all__ = ["disk", "machine"]
+pytestmark = pytest.mark.component
+NO_SESSIONS = ProtectionTotals(replicated=0, backed_up=0, unconfirmed=0, unprotected=0, overdue=False)
+
+
+@pytest.fixture(autouse=True)
+def no_autostart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv("LUCID_SUPERVISED", raising=False)
+
+
+def checked(machine: Machine, age_ms: int = 0, found: dict[str, str] | None = None) -> None:
+    store_health_state(machine.home, HealthState(wall_ms() - age_ms, found or {}))
+
+
+def home_page(machine: Machine, language: str = "en") -> str:
+    values = overview(machine.home, Diagnoses(machine.home), is_reloaded=True, words=Localizer(language))
+    titles = {session: Mock(title="a visit", has_thumbnail=False) for session in values["labels"]}
+    return render("overview.html", **values, titles=titles)
+
+
+def test_an_owner_is_safe_only_while_every_condition_holds(machine: Machine, disk: Path, monkeypatch) -> None:
+    def code() -> str:
+        return machine.run("status").result["verdict"]["code"]
+
+    def back_up() -> None:
+        assert machine.run("backup").code == 0
+        (receipt,) = load_receipts(owner.backups)
+        save_receipt(owner.backups, replace(receipt, same_disk=False))
+
+    (phrase := disk.with_name("phrase")).write_text("correct horse battery staple")
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(phrase))
+    machine = machine.at("owner")
+    owner = machine.home
+    machine.run("init")
+    assert code() == "empty"
+    machine.record()
+    assert printed(machine, "status").startswith("1 recording has no second copy yet.\nSet up backups")
+    assert [finding.code for finding in check_restore_test(owner)] == ["drill.due"]
+
+    owner.write_settings({"backup_to": str(disk), "backup_chunks": True})
+    back_up()
+    assert code() == "unchecked"
+    checked(machine)
+    assert code() == "unattended"
+    assert machine.run("open", "--at-login").code == 0
+    assert printed(machine, "status").startswith("Your recording is safe on two disks.\n\n")
+    page = home_page(machine)
+    assert "<h2>Your recording is safe on two disks</h2>" in page
+    assert advice_for("drill.due").sentence not in page
+
+    for age_ms in (STALE_MS + 60_000, -STALE_MS - 60_000):
+        checked(machine, age_ms)
+        assert code() == "unchecked"
+    checked(machine, found={"disk.failing": "the disk reports errors"})
+    assert code() == "disk.failing"
+    checked(machine, found={"backup.late": "solved since the check"})
+    assert code() == "safe"
+
+    note_locked_keys(owner)
+    assert code() == "locked"
+    clear_failure(owner.path, LOCKED_KEYS)
+
+    machine.run("open", "--at-login", "off")
+    assert code() == "unattended"
+    monkeypatch.setenv("LUCID_SUPERVISED", "1")
+    assert code() == "safe"
+    for level in ("unprotected", "unconfirmed"):
+        assert decide_verdict(owner, NO_SESSIONS | {"backed_up": 213, level: 1}, [], None).code == "uncopied"
+    assert decide_verdict(owner, NO_SESSIONS | {"backed_up": 213, "replicated": 1}, [], None).sentence == (
+        "Your 214 recordings are safe."
+    )
+
+    (receipt,) = load_receipts(owner.backups)
+    mark_old_passphrase(owner.backups, receipt.key, is_old=True)
+    assert [finding.code for finding in check_restore_test(owner)] == ["drill.due"]
+    mark_old_passphrase(owner.backups, receipt.key, is_old=False)
+    os.utime(owner.vault, (receipt.made / 1000 + 1,) * 2)
+    assert [finding.code for finding in check_restore_test(owner)] == ["drill.due"], "the keys have changed since"
+
+
+def test_a_backup_does_not_hold_keys_that_have_no_passphrase(machine: Machine) -> None:
+    machine.record()
+    machine.backup("--chunks")
+    (receipt,) = load_receipts(machine.home.backups)
+    save_receipt(machine.home.backups, replace(receipt, same_disk=False))
+    assert machine.run("status").result["verdict"]["code"] == "drill.due"
+
+
+def test_a_volunteer_reads_about_storage(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    def verdict(*codes: str, language: str = "en", **status: object):
+        daemon = DAEMON_STATUS | {"supervised": True, "replica_bytes": 46 * 10**9} | status
+        findings = [Finding(code, "") for code in codes]
+        return decide_verdict(machine.home, NO_SESSIONS, findings, daemon, Localizer(language))
+
+    machine.run("network", "create", "club", "--mode", "sandbox", "--out", machine.path.with_name("club"))
+    machine.home.write_settings({"replicas_gb": 50})
+    checked(machine, 2 * 3_600_000)
+    assert machine.run("status").result["verdict"]["code"] == "node.absent"
+    assert verdict().sentence == "Healthy: ready to store for other members, last checked 2 hours ago."
+    owners = {"owners": [{"bytes": size} for size in (5, 4, 3, 0)]}
+    monkeypatch.setattr("node.health.verdict.owners_on_disk", lambda _home: owners)
+    assert verdict("finality.single").sentence == "Healthy: storing 46.0\xa0GB for 3 members, last checked 2 hours ago."
+    assert "46,0\xa0GB für 3 Mitglieder" in verdict(language="de").sentence
+    for code in ("replicas.disk", "peers.none", "tor.down", "upgrade.missed", "identity.twice"):
+        assert verdict("finality.single", code).sentence == advice_for(code).sentence
+    assert [verdict(leaving=True).code, verdict(excluded=True).code] == ["leaving", "excluded"]
+    assert verdict(supervised=False).code == "unattended"
+
+    page = home_page(machine)
+    assert "backed up" not in page
+    assert page.index("Free on the replica disk") < page.index("Your own desktop")
+    report_failure(machine.path, DISK_FAILURE, "the replica disk is not mounted")
+    page = home_page(machine)
+    assert ("Missing or failing" in page, "Free on the replica disk" in page) == (True, False)
