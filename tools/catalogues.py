@@ -8,6 +8,8 @@ from babel.messages.catalog import Catalog
 from babel.messages.extract import DEFAULT_KEYWORDS, extract_from_file
 from babel.messages.pofile import read_po, write_po
 
+from node.alerts.advice import ADVICE, PAGE_LINKS, UNKNOWN
+from node.health import verdict
 from node.jobs import options
 from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
@@ -15,24 +17,7 @@ from node.web.rendering import HERE
 from pipeline.proofs.rights import Right
 
 KEYWORDS = {**DEFAULT_KEYWORDS, "translatable": None}
-JOB_OPTIONS = Path(options.__file__)
-CHECK_NAMES = (
-    "administrative log",
-    "backup",
-    "clock",
-    "daemon",
-    "disk",
-    "home and settings",
-    "key vault",
-    "libraries",
-    "network",
-    "permissions",
-    "records",
-    "restore drill",
-    "service",
-    "updates",
-)
-"""The names of `doctor`'s checks, which the overview page translates although no template contains them."""
+OUTSIDE_WEB = (Path(options.__file__), Path(verdict.__file__))
 
 
 def extract() -> Catalog:
@@ -41,11 +26,12 @@ def extract() -> Catalog:
     for file in sorted(HERE.glob("*/templates/*.html")):
         for _line, message, *_ in extract_from_file("jinja2", file, options={"silent": "false"}):
             template.add(message, locations=[(file.name, None)])
-    for file in (*sorted(HERE.rglob("*.py")), JOB_OPTIONS):
+    for file in (*sorted(HERE.rglob("*.py")), *OUTSIDE_WEB):
         for _line, message, *_ in extract_from_file("python", file, KEYWORDS):
             template.add(message, locations=[(file.name, None)])
-    for name in CHECK_NAMES:
-        template.add(name, locations=[("overview.html", None)])
+    explanations = [text for advice in (*ADVICE.values(), UNKNOWN) for text in (advice.sentence, advice.remedy)]
+    for text in (*explanations, *PAGE_LINKS.values()):
+        template.add(text, locations=[("advice.py", None)])
     for right in Right:
         for text in (right.label, right.action):
             template.add(text, locations=[("rights.py", None)])

@@ -1,4 +1,7 @@
-"""Findings: problems of a node or its system, each with a stable code and a message that names the fix."""
+"""Findings: problems of a node or its system, each with a stable code and a message that names the fix.
+
+Each code also needs an entry in advice.py.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -30,6 +33,10 @@ class Finding:
     mend: str
     stops: bool = False
     """Whether the problem prevents the node from running; otherwise it is a warning."""
+    destination: str | None = None
+    """The name of the backup destination, if the problem concerns only one."""
+    subject: str = ""
+    """What distinguishes this problem from others with the same code, such as the failing activity."""
 
 
 Check = Callable[[Home], Iterator[Finding]]

@@ -25,7 +25,7 @@ from node.exits import CommandError, reason
 from node.files.failures import PART, TOR_VERSION, kind_of
 from node.files.state_file import DamageScan, OnDamage
 from node.health.history import HISTORY
-from node.health.status import count_overdue, describe_overdue, failed_work, newest_rows, protection_status
+from node.health.status import check_protection, count_overdue, describe_overdue, failed_work, newest_rows
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.trial_restore import is_restored
@@ -33,6 +33,7 @@ from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_tota
 from node.sessions.id_prefix import name_sessions
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
+from node.sessions.protection import KnownBackups, are_keys_backed_up
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.sessions.storage.own_lease import describe_own_lease
@@ -105,13 +106,13 @@ def check_failures(home: Home) -> Iterator[Finding]:
         if activity == DISK_FAILURE:
             yield Finding("replicas.disk", message)
         elif kind_of(activity) == OVERDUE:
-            yield Finding("upkeep.overdue", message)
+            yield Finding("upkeep.overdue", message, subject=activity)
         elif activity == TOR_VERSION:
             yield Finding("tor.unrecommended", message)
         elif kind_of(activity) == PART:
-            yield Finding("part.failed", message)
+            yield Finding("part.failed", message, subject=activity)
         else:
-            yield Finding("work.failed", message)
+            yield Finding("work.failed", message, subject=activity)
 
 
 def vault_file(home: Home) -> Generator[Finding, None, bool | None]:
@@ -252,14 +253,14 @@ def check_backup(home: Home) -> Iterator[Finding]:
         yield from _check_bucket_keys(home)
     account = load_backup_status(home.backups)
     if wanted := load_overdue_warning(home.backups, wall_ms()) if config.backup_to else incomplete_warning(account):
-        yield Finding("backup.late", wanted)
-    elif absent := [*_long_absences(home, config.backup_to)]:
-        yield Finding("backup.late", "; ".join(absent))
+        yield Finding("backup.late", wanted, destination=_only_destination(home, config.backup_to))
+    else:
+        yield from _long_absences(home, config.backup_to)
     try:
-        status = protection_status(home)
+        status, findings = check_protection(home, KnownBackups.load(home.backups))
     except CommandError:
         return  # reported by the checks of the records
-    yield from (Finding(code, message) for code, message in status["backup_warnings"].items())
+    yield from findings
     if (lease := status["lease"]) is not None and lease["overdue"]:
         yield Finding("lease.overdue", describe_own_lease(lease))
     totals = status["protection"]
@@ -276,13 +277,21 @@ def check_backup(home: Home) -> Iterator[Finding]:
         yield Finding("sessions.unprotected", f"{sessions} {where}: {advice}")
 
 
-def _long_absences(home: Home, configured: str) -> Iterator[str]:
-    """Describe each destination that has dropped out of the rotation. A lost or wiped disk looks the same."""
+def _only_destination(home: Home, configured: str) -> str | None:
+    """Return the name of the destination that receives the automatic backups, unless several take turns."""
+    destinations = [receipt.destination for receipt in load_receipts(home.backups)]
+    names = [destination.name for destination in destinations if destination.is_automatic(configured)]
+    return names[0] if len(names) == 1 else None
+
+
+def _long_absences(home: Home, configured: str) -> Iterator[Finding]:
+    """Report each destination that has dropped out of the rotation. A lost or wiped disk looks the same."""
     for receipt in load_receipts(home.backups):
         days = (wall_ms() - receipt.made) // DAY_MS
         if receipt.made and days > COVERAGE_DAYS and receipt.destination.is_automatic(configured):
             retire = f"lucid-node backup retire {shell_word(receipt.destination.name)}"
-            yield f"{receipt.label} has had no backup for {days} days: connect it, or run `{retire}`"
+            message = f"{receipt.label} has had no backup for {days} days: connect it, or run `{retire}`"
+            yield Finding("backup.disk_away", message, destination=receipt.destination.name)
 
 
 def _check_bucket_keys(home: Home) -> Iterator[Finding]:
@@ -306,7 +315,7 @@ def _left_out(home: Home) -> Iterator[str]:
 
 
 def check_restore_test(home: Home) -> Iterator[Finding]:
-    """Check that a key export that covers all current keys has passed a restore test."""
+    """Check that a key export that covers all current keys has passed a restore test, or a backup holds them."""
     if not has_store(home.store):
         return
     try:
@@ -317,8 +326,10 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
     except CommandError as error:
         yield Finding("store.damaged", str(error), stops=True)
         return
-    wanted = key_test_advice(load_key_test(home.drill), used, wall_ms(), is_restored=is_restored(home.backups))
-    if wanted is not None:
+    tested = load_key_test(home.drill)
+    if not (tested and tested.faults) and are_keys_backed_up(home.backups, home.vault):
+        return  # the passphrase alone restores the keys
+    if wanted := key_test_advice(tested, used, wall_ms(), is_restored=is_restored(home.backups)):
         yield Finding("drill.due", wanted)
 
 

@@ -297,7 +297,11 @@ def _backup_checks(home: Home, backups: KnownBackups) -> list[DestinationCheck]:
 
 def protection_status(home: Home, backups: KnownBackups | None = None) -> ProtectionStatus:
     """Return the protection of all sessions. No destination is contacted. Raises CommandError."""
-    backups = backups or KnownBackups.load(home.backups)
+    return check_protection(home, backups or KnownBackups.load(home.backups))[0]
+
+
+def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatus, list[Finding]]:
+    """Return the protection of all sessions, and its warnings as findings that name their destinations."""
     terms = _usable_network(home)
     with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
         totals = backups.totals(reader, wall_ms())
@@ -315,33 +319,36 @@ def protection_status(home: Home, backups: KnownBackups | None = None) -> Protec
     findings += _deleted_copies(
         possible_copies(home.backups, backups.receipts, deleted), in_trial=is_trial(home.backups)
     )
-    return {
-        "protection": totals,
-        "lease": lease,
-        "backup_warnings": {finding.code: finding.mend for finding in findings},
+    findings = [*dict.fromkeys(findings)]
+    warnings = {
+        code: "; ".join(finding.mend for finding in findings if finding.code == code)
+        for code in dict.fromkeys(finding.code for finding in findings)
     }
+    return {"protection": totals, "lease": lease, "backup_warnings": warnings}, findings
 
 
 def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
     configured = home.config().backup_to
     account = load_backup_status(home.backups)
     is_late = configured and load_overdue_warning(home.backups, wall_ms())  # that warning includes the failure
-    failures = [] if is_late else [failure_warning(account, configured)]
-    for each in destinations:  # a later backup to another destination does not make up for these
-        own = load_backup_status(home.backups, each.key)
-        if each.is_automatic(configured) and own.trouble not in {"", account.trouble}:
-            failures.append(f"{each.label}: {failure_warning(own, configured) or incomplete_warning(own)}")
     if is_trial(home.backups):
         yield Finding("backup.trial" if is_declared_trial(home.backups) else "backup.trial_undecided", TRIAL_NOTICE)
-    if any(failures):
-        yield Finding("backup.failed", "; ".join(filter(None, failures)))
+    outcomes = [(each, load_backup_status(home.backups, each.key)) for each in destinations]
+    if not is_late and (failure := failure_warning(account, configured)):
+        failed = [each.name for each, own in outcomes if own.trouble == account.trouble]
+        yield Finding("backup.failed", failure, destination=failed[0] if len(failed) == 1 else None)
+    for each, own in outcomes:  # a later backup to another destination does not make up for these
+        if each.is_automatic(configured) and own.trouble not in {"", account.trouble}:
+            message = f"{each.label}: {failure_warning(own, configured) or incomplete_warning(own)}"
+            yield Finding("backup.failed", message, destination=each.name)
     ignored = {SCRUB, *(each.key for each in destinations if each.is_retired)}
-    if checks := [warning for key, warning in load_failed_checks(home.backups).items() if key not in ignored]:
-        yield Finding("backup.check_failed", "; ".join(checks))
+    names = {each.key: each.name for each in destinations}
+    for key, warning in load_failed_checks(home.backups).items():
+        if key not in ignored:
+            yield Finding("backup.check_failed", warning, destination=names.get(key))
 
 
 def _deleted_copies(copies: list[BackupReceipt], *, in_trial: bool) -> Iterator[Finding]:
-    warnings = []
     for copy in copies:
         remedy = f"back up there again{' with --no-append-only' if copy.append_only else ''}"
         remedy += "" if copy.destination.is_bucket else " while its disk is connected"
@@ -350,9 +357,8 @@ def _deleted_copies(copies: list[BackupReceipt], *, in_trial: bool) -> Iterator[
         elif copy.destination.is_retired:
             retire = f"lucid-node backup retire {shell_word(copy.destination.name)} --destroyed"
             remedy += f", or run `{retire}` if it no longer exists"
-        warnings.append(f"{copy.label} may still hold {format_count(len(copy.present), 'deleted session')}: {remedy}")
-    if warnings:
-        yield Finding("backup.deleted_copies", "; ".join(warnings))
+        message = f"{copy.label} may still hold {format_count(len(copy.present), 'deleted session')}: {remedy}"
+        yield Finding("backup.deleted_copies", message, destination=copy.destination.name)
 
 
 def _weaknesses(receipt: BackupReceipt, configured: str, *, needs_recordings: bool) -> Iterator[Finding]:
@@ -361,12 +367,14 @@ def _weaknesses(receipt: BackupReceipt, configured: str, *, needs_recordings: bo
             "backup.same_disk",
             f"{receipt.label} is on the same disk as the data directory, and would be lost with it: "
             "back up to another disk or a bucket",
+            destination=receipt.destination.name,
         )
     if needs_recordings and not receipt.with_recordings:
         yield Finding(
             "backup.no_recordings",
             f"the last backup at {receipt.label} left out the recordings: "
             f"set `chunks = true` under [backup] in config.toml, and run {backup_command(configured, receipt.title)}",
+            destination=receipt.destination.name,
         )
 
 

@@ -11,6 +11,7 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from node.alerts.advice import PAGE_LINKS, advice_for
 from node.home.data_directory import is_desktop_session
 from node.home.peer_names import PeerNames
 from node.text.console import clock, shell_word
@@ -32,6 +33,7 @@ TEMPLATES: Final = Environment(
     lstrip_blocks=True,
 )
 TEMPLATES.globals |= {"iso": iso, "zone": zone}
+TEMPLATES.globals |= {"advice_for": advice_for, "page_links": PAGE_LINKS}
 TEMPLATES.globals["is_desktop_session"] = is_desktop_session
 TEMPLATES.globals["rights"] = {right.value: right for right in Right}
 TEMPLATES.globals |= {"clock": clock, "setting_label": label_of, "refusal_of": refusal_of, "untranslated": untranslated}

@@ -9,6 +9,7 @@ from typing import Final
 
 from node.alerts.findings import Check
 from node.commands.confirming import add_yes
+from node.commands.getting_started.finding_output import finding_to_json, print_finding
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, CommandError, UsageError
 from node.health import check_system
@@ -55,8 +56,7 @@ def _diagnose(args: argparse.Namespace, home: Home, console: Console) -> int:
     for name, findings in diagnosis:
         for finding in findings:
             first = first_reported_by.setdefault(finding.mend, name)
-            message = finding.mend if first == name else f'see "{first}" above'
-            console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {message}")
+            print_finding(console, name, finding, finding.mend if first == name else f'see "{first}" above')
         if findings:
             continue
         if name == "backup" and _has_no_backup(home):
@@ -73,11 +73,7 @@ def _diagnose(args: argparse.Namespace, home: Home, console: Console) -> int:
     tried = load_key_test(home.drill)
     if tried is not None:
         console.say(f"  The exported keys in {tried.file} were last checked at {format_time(tried.at)}.")
-    listed = [
-        {"check": name, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
-        for name, findings in diagnosis
-        for finding in findings
-    ]
+    listed = [finding_to_json(name, finding) for name, findings in diagnosis for finding in findings]
     stopped = any(one["stops"] for one in listed)
     result = {
         "ok": not stopped,

@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from node.commands.getting_started.finding_output import finding_to_json, print_finding
 from node.exits import DONE, NO
 from node.files.output_files import output
 from node.health.online.check import OnlineObserver, OnlinePlan, check_online, plan_online_check
@@ -56,9 +57,7 @@ def doctor_online(home: Home, console: Console, out: str | None, *, yes: bool) -
         console.say("Not all of your outside services work: see above.")
     console.say(f"The report in {file} is safe to send: it has no address, name or path.")
     findings = [
-        {"check": step.step, "host": step.host, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
-        for step in result.steps
-        for finding in step.findings
+        finding_to_json(step.step, finding) | {"host": step.host} for step in result.steps for finding in step.findings
     ]
     console.result({"ok": result.ok, "findings": findings, "report": asdict(report), "report_file": file})
     console.logged_outcome = "failed"
@@ -103,7 +102,7 @@ class _Printer(OnlineObserver):
         title, _, passed = _STEPS[ended.step]
         name = f"{title} {ended.host}".rstrip()
         for finding in ended.findings:
-            self._console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
+            print_finding(self._console, name, finding, finding.mend)
         if ended.ms is None:
             self._console.say(f"  skip  {name}: not tried, because of the failure above")
         elif not ended.findings:

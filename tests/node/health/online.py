@@ -10,10 +10,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from node.alerts.advice import ADVICE
 from node.health.online.report import CheckStep, Sharing
-from tools.reference.doctor import CODES, REPORT_FIELDS
+from tools.reference.doctor import REPORT_FIELDS
 
-_WORDS = {*CheckStep, *Sharing, "x86_64", "aarch64", *(row[0] for rows in CODES.values() for row in rows)}
+_WORDS = {*CheckStep, *Sharing, "x86_64", "aarch64", *ADVICE}
 
 
 @dataclass

@@ -2,7 +2,6 @@
 restore test.
 """
 
-import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,6 @@ from node.sessions.keys.key_restore_test import Drill
 from node.wallet.new_home import create_home
 from node.web.accounts import ROLES
 from node.web.pages.overview import Diagnoses, overview
-from node.web.rendering import HERE
 from node.web.session_pages.descriptions import DescribedGuest, Description, SessionTitle
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
 from pipeline.stream import Stream
@@ -147,22 +145,5 @@ def test_home_page_claims_only_what_is_true(tmp_path: Path) -> None:
     home = Home(tmp_path / "home")
     create_home(home, None)
     known = overview(home, Diagnoses(home), is_reloaded=False) | {"findings": [], "titles": {}}
-
-    def shown(**totals: int) -> str:
-        return render(
-            "overview.html", **known | {"facts": known["facts"] | {"protection": known["facts"]["protection"] | totals}}
-        )
-
-    assert "Nothing is backed up yet" in shown()
-    assert ["recordings are safe" in page for page in (shown(), shown(replicated=1, backed_up=1))] == [False, True]
-    for level in ("unprotected", "unconfirmed"):
-        page = shown(replicated=1, **{level: 1})
-        assert ("recordings are safe" in page, "1 recording is not fully protected" in page) == (False, True)
-    assert "Live now" not in shown()
+    assert "Live now" not in render("overview.html", **known)
     assert "The recording is paused" in render("overview.html", **known | {"recorders": ["paused"]})
-
-
-def test_every_finding_that_has_a_plain_sentence_exists() -> None:
-    codes = re.findall(r'"(\w+\.\w+)": \(_', (HERE / "pages/templates/health.html").read_text())
-    source = "".join(file.read_text() for file in HERE.parent.rglob("*.py"))
-    assert (len(codes) > 20, [code for code in codes if f'"{code}"' not in source]) == (True, [])
