@@ -33,7 +33,9 @@ LINT_CHECKS: Final = (
 )
 BENCH_NEEDS: Final = {
     **dict.fromkeys(("startup", "consensus", "evm", "proofs", "payroll", "netsim", "office"), ("dev",)),
-    **dict.fromkeys(("tier", "largestore", "largebackup"), ("dev",)),
+    **dict.fromkeys(("tier", "largestore", "largebackup", "sessions"), ("dev",)),
+    **dict.fromkeys(("economy", "engines", "lookup"), ("dev",)),
+    **dict.fromkeys(("blocks", "idle", "transfer"), ("dev", "run")),
     **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
     **dict.fromkeys(("gossip", "dht"), ("dev", "run", "js=tests/interop")),
     "member": ("dev", "run", "apt=strace"),
@@ -41,14 +43,14 @@ BENCH_NEEDS: Final = {
     "backup": ("dev", "apt=util-linux", "apt=restic"),
     "store": ("dev", "apt=util-linux", "mongodb"),
     "seal": ("desktop", "apt=zstd", "apt=age", "apt=restic", "apt=borgbackup"),
-    **dict.fromkeys(("verify", "record", "search"), ("desktop",)),
+    **dict.fromkeys(("verify", "record", "search", "play"), ("desktop",)),
     "page": ("desktop", "js=tests/bench/others"),
     **dict.fromkeys(("session", "link"), ("desktop", "comparisons")),
     "tests": ("extended",),
 }
 """Every benchmark, with the parts that `./lucid setup` installs for it."""
 DEFAULT_BENCHMARKS: Final = ("seal", "verify", "record")
-NET_BENCHMARKS: Final = ("gossip", "dht", "agree")
+NET_BENCHMARKS: Final = ("blocks", "gossip", "dht", "idle", "transfer", "agree")
 IMAGE_NEEDS: Final = ("apt=mmdebstrap", "apt=mtools")
 
 Task = Callable[[list[str]], None]

@@ -23,11 +23,14 @@ from tools.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_
 
 MODULES: Final = {
     "agree": "netagree",
+    "blocks": "netblocks",
     "dht": "netdht",
     "disk": "netsimdisk",
     "gossip": "netgossip",
+    "idle": "netidle",
     "member": "idle_member",
     "tests": "suite",
+    "transfer": "nettransfer",
 }
 """The modules that are not named after their benchmark."""
 SMALLEST_TIMEOUT_S: Final = 1800
@@ -39,7 +42,8 @@ def _count(text: str) -> int:
     return int(text)
 
 
-def _parser() -> argparse.ArgumentParser:
+def make_parser() -> argparse.ArgumentParser:
+    """Define the options of all benchmarks."""
     parser = argparse.ArgumentParser(prog="./lucid bench", description="Run benchmarks on this machine.")
     parser.add_argument(
         "names",
@@ -58,6 +62,11 @@ def _parser() -> argparse.ArgumentParser:
         type=_count,
         help="measured rounds (default: 5 after a warm-up round for seal, verify and record; otherwise 3)",
     )
+    parser.add_argument(
+        "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"
+    )
+    parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
+    parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
     parser.add_argument("--minutes", type=_count, metavar="N", help="club, member: measured time (default: 60)")
     parser.add_argument("--blocks", type=_count, metavar="N", help="join: minting blocks (default: 20000)")
@@ -65,7 +74,7 @@ def _parser() -> argparse.ArgumentParser:
         "--only",
         nargs="+",
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 0.4.0, xrdp, xpra, tigervnc, freerdp, novnc; "
+        help="session: measure only these of lucid, 0.4.0, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
         "link: only share, access, cost (6 minutes) or distant (100 minutes)",
     )
     parser.add_argument(
@@ -134,6 +143,10 @@ def _parser() -> argparse.ArgumentParser:
         default=Path(__file__).parents[2] / ".run" / "bench",
         help="directory for the input files, which take 2 GB",
     )
+    # Abbreviations that a release accepted, and that other options would make ambiguous.
+    parser.add_argument("--b", dest="before", help=argparse.SUPPRESS)
+    parser.add_argument("--l", "--la", dest="layouts", nargs="+", type=_count, help=argparse.SUPPRESS)
+    parser.add_argument("--o", dest="only", nargs="+", help=argparse.SUPPRESS)
     return parser
 
 
@@ -168,7 +181,7 @@ def _run_isolated(name: str, options: argparse.Namespace) -> bool:
 
 def main(arguments: Sequence[str]) -> int:
     """Run the requested benchmarks, even after one has failed, and return the exit code."""
-    parser = _parser()
+    parser = make_parser()
     options = parser.parse_args(arguments)
     if unknown := [name for name in options.names if name not in {*BENCH_NEEDS, "net"}]:
         parser.error(f"there is no benchmark {unknown[0]}: see ./lucid bench --help")

@@ -1,5 +1,6 @@
-"""A transport that delays received data, so that results depend on the network instead of the CPU."""
+"""A transport that delays and rate-limits received data, so that results depend on the network instead of the CPU."""
 
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable
 
@@ -11,8 +12,10 @@ from node.net.swarm import Transport
 class DelayedStream(trio.abc.Stream):
     """A stream that delays all received data. `pump` must be running."""
 
-    def __init__(self, inner: trio.abc.Stream, seconds: float) -> None:
-        self._inner, self._seconds = inner, seconds
+    def __init__(self, inner: trio.abc.Stream, seconds: float, rate: float = math.inf) -> None:
+        self._inner, self._seconds, self._rate = inner, seconds, rate
+        self._free = 0.0
+        """The time at which the link finishes transmitting the data received so far."""
         self._held: deque[tuple[float, bytes]] = deque()
         self._came = trio.Event()
 
@@ -24,7 +27,8 @@ class DelayedStream(trio.abc.Stream):
                 data = bytes(await self._inner.receive_some(1 << 16))
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 data = b""
-            self._held.append((trio.current_time() + self._seconds, data))
+            self._free = max(self._free, trio.current_time()) + len(data) / self._rate
+            self._held.append((self._free + self._seconds, data))
             self._came.set()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
@@ -48,12 +52,14 @@ class DelayedStream(trio.abc.Stream):
 class Latency:
     """A Transport wrapper. Its pump tasks run in a nursery that must outlive it."""
 
-    def __init__(self, inner: Transport, seconds: float, pumps: Callable[[], trio.Nursery]) -> None:
-        self._inner, self._seconds, self._pumps = inner, seconds, pumps
+    def __init__(
+        self, inner: Transport, seconds: float, pumps: Callable[[], trio.Nursery], rate: float = math.inf
+    ) -> None:
+        self._inner, self._seconds, self._pumps, self._rate = inner, seconds, pumps, rate
         self.handles = inner.handles
 
     def _late(self, stream: trio.abc.Stream) -> DelayedStream:
-        late = DelayedStream(stream, self._seconds)
+        late = DelayedStream(stream, self._seconds, self._rate)
         self._pumps().start_soon(late.pump)
         return late
 

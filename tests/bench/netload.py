@@ -18,16 +18,18 @@ HEAD: Final = struct.Struct("!dI")
 DEGREE, DEGREE_LOW, DEGREE_HIGH, HEARTBEAT_S = 6, 4, 12, 1
 
 
-def make_message(number: int) -> bytes:
+def make_message(number: int, size: int = MESSAGE_BYTES) -> bytes:
     """Return a message stamped with the current time."""
-    return HEAD.pack(time.monotonic(), number) + os.urandom(MESSAGE_BYTES - HEAD.size)
+    return HEAD.pack(time.monotonic(), number) + os.urandom(size - HEAD.size)
 
 
-async def publish_on_schedule(plan: Sequence[tuple[int, float]], publish: Callable[[bytes], Awaitable[None]]) -> None:
+async def publish_on_schedule(
+    plan: Sequence[tuple[int, float]], publish: Callable[[bytes], Awaitable[None]], size: int = MESSAGE_BYTES
+) -> None:
     """Publish each numbered message at its planned time."""
     for number, at in plan:
         await trio.sleep(max(0.0, at - time.monotonic()))
-        await publish(make_message(number))
+        await publish(make_message(number, size))
 
 
 async def serve_requests(node: object) -> None:

@@ -29,6 +29,7 @@ from node.testbed.doubles.memory_store import MemoryStore
 from tests.bench.netlatency import Latency
 from tests.bench.netload import (
     HEAD,
+    MESSAGE_BYTES,
     TOPIC,
     publish_on_schedule,
     resident_mb,
@@ -125,11 +126,14 @@ class OurNode:
             "cpu": time.process_time(),
             "mb": resident_mb(),
             "got": len(self.got),
+            "received": sum(received for received, _ in self.swarm.traffic().values()),
         }
 
     async def publish(self, request: Mapping[str, Any]) -> object:
         """Publish messages at their planned times, in the background."""
-        self.nursery.start_soon(publish_on_schedule, request["plan"], self._publish)
+        self.nursery.start_soon(
+            publish_on_schedule, request["plan"], self._publish, request.get("bytes", MESSAGE_BYTES)
+        )
         await trio.lowlevel.checkpoint()
         return None
 

@@ -31,7 +31,7 @@ from tests.bench.line import Line, line, onions
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
 from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, Size, share_x_cookie
-from tests.bench.sharing import LUCID, RELEASE
+from tests.bench.sharing import LUCID, OLDER_RELEASES, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
@@ -273,10 +273,11 @@ def main(
     as_json: bool = False,
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only`."""
-    names = [remote.name.lower() for remote in REMOTES]
+    offered = (*REMOTES, *OLDER_RELEASES) if only else REMOTES
+    names = [remote.name.lower() for remote in offered]
     if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
         sys.exit(f"there is no product {unknown[0]}: choose from {', '.join(names)}")
-    remotes = [one for one in REMOTES if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
+    remotes = [one for one in offered if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
     suffix = (f", {mbit:g} Mbit/s" if mbit else "") + ", jitter and stalls" * jitters
     lines: Mapping[str, Lines] = {
         f"+{rtt} ms{suffix}": partial(line, rtt_ms=rtt, mbit=mbit or MBIT, jitters=jitters) for rtt in rtts or RTTS

@@ -137,12 +137,16 @@ async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> Async
 
 
 @asynccontextmanager
-async def _shared_by_release(folder: Path, size: Size) -> AsyncIterator[Host]:
-    """Run the `share` command of 0.4.0. The daemons, which are not measured, are those of this checkout."""
-    check_out_program("38064ca7", folder / "release")
+async def _shared_by_release(commit: str, folder: Path, size: Size) -> AsyncIterator[Host]:
+    """Run the `share` command of a release. The daemons, which are not measured, are those of this checkout."""
+    check_out_program(commit, folder / "release")
     async with _shared(folder, size, ["env", f"PYTHONPATH={folder / 'release'}"]) as host:
         yield host
 
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
-RELEASE = Remote("0.4.0", LUCID.programs, _shared_by_release)
+RELEASE = Remote("0.4.0", LUCID.programs, partial(_shared_by_release, "38064ca7"))
+OLDER_RELEASES = (
+    Remote("0.3.0", LUCID.programs, partial(_shared_by_release, "c0da4dcd")),
+    Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, "7bd35fb")),
+)
