@@ -267,6 +267,16 @@ def test_storage_terms_of_a_new_network(typed: Typed, tmp_path: Path, options, v
         assert (shown["copies"], shown["lease_ms"]) == (copies, lease_days * 86_400_000 or None)
 
 
+@pytest.mark.parametrize("options", ["", "--copies 3", "--copies 3 --lease none", "--rules 2"])
+def test_create_says_when_an_old_release_cannot_join(
+    typed: Typed, tmp_path: Path, capsys, monkeypatch, options
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert main(["--home", "a", "network", "create", "club", "--mode", "sandbox", "--no-join", *options.split()]) == 0
+    is_too_new = Path("club.network").read_text().startswith("lucid-network 4\n")
+    assert ("For 0.4.0, create the network with --copies 3 --lease none" in capsys.readouterr().out) == is_too_new
+
+
 def test_mistyped_storage_terms_are_refused(typed: Typed, tmp_path: Path) -> None:
     create = ("a", "network", "create", "first", "--mode", "sandbox", "--out", tmp_path / "file")
     for option in ("--copies=2", "--copies=8", "--lease=2", "--lease=0d", "--lease=101y"):

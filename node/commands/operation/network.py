@@ -89,6 +89,11 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"--replicas-gb {args.replicas_gb} means {args.replicas_gb} GB of disk space. The network keeps {copies} "
             "copies: change that with `lucid-node network upgrade --copies COUNT`."
         )
+    if network.terms.stated_storage:
+        console.say(
+            "Members and auditors need a release later than 0.4.0. "
+            "For 0.4.0, create the network with --copies 3 --lease none."
+        )
     if has_joined:
         console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
     else:
