@@ -17,6 +17,7 @@ from node.backup.last_run import (
     load_overdue_warning,
     load_shown_status,
 )
+from node.backup.restores.findings import restore_findings
 from node.backup_destinations.destination import Destination
 from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_failed_checks
 from node.backup_destinations.receipts import BackupReceipt
@@ -34,7 +35,7 @@ from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
-from node.home.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_declared_trial, is_trial
+from node.home.trial_restore import UNTIL_REPLACED, keeps_deletions_local
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
@@ -315,9 +316,10 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
     findings = [
         finding for receipt in in_use for finding in _weaknesses(receipt, configured, needs_recordings=needs_recordings)
     ]
+    findings += restore_findings(home, deleted)
     findings += _failures(home, load_destinations(home.backups, (receipt.key for receipt in backups.receipts)))
     findings += _deleted_copies(
-        possible_copies(home.backups, backups.receipts, deleted), in_trial=is_trial(home.backups)
+        possible_copies(home.backups, backups.receipts, deleted), in_trial=keeps_deletions_local(home.backups)
     )
     findings = [*dict.fromkeys(findings)]
     warnings = {
@@ -331,8 +333,6 @@ def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
     configured = home.config().backup_to
     account = load_backup_status(home.backups)
     is_late = configured and load_overdue_warning(home.backups, wall_ms())  # that warning includes the failure
-    if is_trial(home.backups):
-        yield Finding("backup.trial" if is_declared_trial(home.backups) else "backup.trial_undecided", TRIAL_NOTICE)
     outcomes = [(each, load_backup_status(home.backups, each.key)) for each in destinations]
     if not is_late and (failure := failure_warning(account, configured)):
         failed = [each.name for each, own in outcomes if own.trouble == account.trouble]

@@ -10,7 +10,7 @@ from node.admin_log.writer import AdminLog
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.home.trial_restore import is_trial, may_erase_elsewhere
+from node.home.trial_restore import is_unconfirmed, may_erase_elsewhere
 from node.sessions.library import SessionLibrary, import_spools
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import held_files, summarise
@@ -56,7 +56,7 @@ class OpenHome:
     def _withholds_deletions(self) -> bool:
         """A trial without a network withholds them too, because it publishes its index if it joins one."""
         state = self.home.backups
-        return is_trial(state) or (self.home.network.exists() and not may_erase_elsewhere(state))
+        return is_unconfirmed(state) or (self.home.network.exists() and not may_erase_elsewhere(state))
 
     async def remove_offloaded(self) -> None:
         """Remove deleted chunks from `store.chunks_to`, for a command. What cannot be removed now stays queued."""

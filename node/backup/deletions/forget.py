@@ -1,10 +1,15 @@
 """Removing snapshots and stale locks at the owner's request."""
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
-from consensus.ids import Millis
+from consensus.ids import Millis, SessionId
 from node.backup.deletions.prune import Pruner
+from node.backup.deletions.replacement import mark_replacement, review_replacement
+from node.backup.deletions.rewriting import SnapshotRewriter
+from node.backup.deletions.tombstones import StoredTombstones, Tombstone
+from node.backup.restores.findings import limit_missing_sessions
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
@@ -15,8 +20,9 @@ from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.registry import limit_receipt, rewind_receipt
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.exits import UsageError
-from node.home.trial_restore import refuse_in_trial
+from node.home.trial_restore import REPLACE_COMMAND, earlier_deletions, is_assumed_replacement, refuse_in_trial
 from node.objectstore.backends import ObjectStore
+from node.objectstore.errors import DestinationFullError
 from node.wallet.vault import Secrets
 
 
@@ -56,12 +62,14 @@ def forget(
         identify(known, secrets)
         with locks.writing():
             catalog = SnapshotCatalog(store, series)  # not from the cache: the snapshot that stays must be readable
+            review_replacement(secrets, known, catalog)
+            refuse_in_trial(paths.state)
             named = {name for wanted in ids for name in catalog.find_by_id(wanted)}
             older, newest = _remaining(catalog, named)
             pruner = Pruner(catalog, Coverage.load(store, newest.series, newest.copy), locks)
             going = set(named)
             kept = list[str]()
-            before_count = len(catalog.names())
+            listed = catalog.names()
             for snapshot in (candidate for candidate in older if before is not None and candidate.copy.at < before):
                 is_named = _is_named_by_time(snapshot, before, known)
                 if force or is_named or pruner.coverage.compare(snapshot.series, snapshot.copy).is_covered:
@@ -71,10 +79,11 @@ def forget(
                         f"{snapshot.title} was kept, because it may have sessions that are missing from the newest "
                         f"one: --snapshot {snapshot_id(snapshot.name)} or --force removes it anyway"
                     )
+            needed = _last_with_withheld(catalog, secrets, going, earlier_deletions(paths.state))
             if not force:
-                holding = _last_with_holds(catalog, secrets, going)
-                going -= holding.keys()
-                kept += holding.values()
+                needed |= _last_with_holds(catalog, secrets, going - needed.keys())
+            going -= needed.keys()
+            kept += needed.values()
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
@@ -82,8 +91,33 @@ def forget(
             rewind_receipt(paths.state, known.key, staying, pruner.coverage.inventory.closed())
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
+            limit_missing_sessions(known, catalog.readable)
             kept += _sweep(pruner, store, affected, forced=series if force else unreadable)
-    return ForgetResult(before_count - len(catalog.names()), tuple(kept))
+            _mark_replacement(known, catalog, listed[-1])
+    return ForgetResult(len(listed) - len(catalog.names()), tuple(kept))
+
+
+def _mark_replacement(known: DestinationCache, catalog: SnapshotCatalog, newest: str) -> None:
+    if is_assumed_replacement(known.state):
+        with suppress(DestinationFullError):  # the next backup does it
+            mark_replacement(known, StoredTombstones(catalog.store, catalog.series), catalog, newest)
+
+
+def _last_with_withheld(
+    catalog: SnapshotCatalog, secrets: Secrets, going: Collection[str], withheld: Collection[SessionId]
+) -> dict[str, str]:
+    """Return the snapshots that must stay so that no unconfirmed deletion takes effect, and the message for each."""
+    rewriter = SnapshotRewriter(catalog.store, secrets, dict.fromkeys(withheld, Tombstone(b"", b"", 0)))
+    last = dict[SessionId, StoredSnapshot]()
+    for snapshot in sorted(catalog.readable.values(), key=lambda each: each.name not in going) if withheld else ():
+        survey = rewriter.survey(snapshot)
+        last |= dict.fromkeys(survey.opened - survey.deleted, snapshot)
+    return {
+        snapshot.name: f"{snapshot.title} was kept, because it is the last one with sessions that were deleted while "
+        f"this was a trial restore: {REPLACE_COMMAND} confirms their deletion"
+        for snapshot in last.values()
+        if snapshot.name in going
+    }
 
 
 def _is_named_by_time(snapshot: StoredSnapshot, before: Millis | None, known: DestinationCache) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from node.backup.deletions.provisional import list_provisional
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.storage.contents import RECORD
 from node.backup.storage.inventory import Coverage
@@ -122,7 +123,7 @@ class Pruner:
         self._remove(
             [*(vault_names(self._store, former.name) if with_vault else []), *self._store.names(former.rotated)]
         )
-        self._remove(former.objects(self._store, "deletions"))
+        self._remove([*former.objects(self._store, "deletions"), *list_provisional(self._store, former)])
         if unknown:
             self.warnings.append(
                 f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} "
@@ -158,14 +159,14 @@ def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, month
 
 def compare_all(
     catalog: SnapshotCatalog, coverage: Coverage, proven: Collection[str]
-) -> tuple[set[str], list[str], list[str]]:
-    """Compare all snapshots with a new one. Return the names of those that it covers, faults and warnings.
+) -> tuple[set[str], dict[str, int], list[str]]:
+    """Compare all snapshots with a new one. Return those that it covers, how many sessions others add, and warnings.
 
     `proven` is the previous run's result, with that run's snapshot as the first name. A snapshot that covers the first
     one covers them all.
     """
     covered = set[str]()
-    faults = list[str]()
+    extra = dict[str, int]()
     warnings = list[str]()
     previous = next(iter(proven), "")
     for name, snapshot in reversed(catalog.readable.items()):
@@ -176,15 +177,10 @@ def compare_all(
         if result.is_covered:
             covered |= {name, *(proven if name == previous else ())}
         elif result.extra:
-            faults.append(
-                f"{format_count(result.extra, 'session')} of {snapshot.title}, "
-                "which this node has lost or another machine "
-                "recorded. That snapshot was kept: `lucid-node backup add-sessions` adds its sessions here, "
-                f"`lucid-node backup restore DIR --snapshot {snapshot_id(name)}` restores it, and {forget} removes it"
-            )
+            extra[name] = result.extra
         elif not result.is_readable:
             warnings.append(f"{snapshot.title} is damaged and was kept: {forget} removes it")
-    return covered & catalog.readable.keys(), faults, warnings
+    return covered & catalog.readable.keys(), extra, warnings
 
 
 def prune_without_snapshot(

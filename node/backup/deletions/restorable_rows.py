@@ -8,10 +8,11 @@ from functools import partial
 from consensus.ids import Digest, SessionId
 from node.backup.deletions.eraser import is_after_deletion
 from node.backup.deletions.holds import HeldSession, read_holds, with_holds
+from node.backup.deletions.provisional import list_provisional, read_provisional
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone
 from node.backup.storage.contents import record_key, rows_in, split_record_key
-from node.backup.storage.inventory import SessionInventory
+from node.backup.storage.inventory import SessionInventory, read_origin
 from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.workers import in_order
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
@@ -31,6 +32,8 @@ class RestorableSnapshot:
     """The reasons why deletions may be missing."""
     earlier: list[str]
     """The names of this snapshot and of those before it."""
+    unconfirmed: set[SessionId]
+    """The deleted sessions that a living original may still have."""
 
 
 def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> RestorableSnapshot:
@@ -51,13 +54,20 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
     position = names.index(name) + 1
     for later in reversed(names[position:]):  # earlier releases record a deletion only in their next snapshot
         try:
-            tombstones = _deletions_in(store, read(later)) | tombstones
-            break
+            if not _is_unconfirmed(store, successor := read(later)):
+                tombstones = _deletions_in(store, successor) | tombstones
+                break
         except ObjectChangedError:
             doubts.append(f"the later snapshot {snapshot_id(later)} is damaged")
     warnings = [
         f"later holds and deletions may not have been applied, because {doubt}: check the sessions" for doubt in doubts
     ]
+    provisional = dict[SessionId, Tombstone]()
+    for series in all_series if stored.names else ():
+        provisional |= read_provisional(store, series, list_provisional(store, series, name))
+    own = _deletions_in(store, snapshot) if _is_unconfirmed(store, snapshot) else {}
+    unconfirmed = (provisional.keys() | own.keys()) - stored.tombstones.keys()
+    tombstones = provisional | tombstones
     newer = []
     for later in names[position:][-COMPARED_MAX:]:
         with suppress(ObjectChangedError):
@@ -65,12 +75,17 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
     held = read_holds(store, secrets, newer)
     if not tombstones:
         rows = with_holds(_rows(store, snapshot), secrets, held)
-        return RestorableSnapshot(snapshot.copy, rows, [], warnings, names[:position])
+        return RestorableSnapshot(snapshot.copy, rows, [], warnings, names[:position], unconfirmed)
     rewriter = SnapshotRewriter(store, secrets, tombstones)
     spared = _spare_held(rewriter, snapshot, stored, held)
     warnings += [f"session {session.hex()[:12]} was deleted, but its legal hold keeps it" for session in spared]
     rows = with_holds(rewriter.rows(snapshot), secrets, held)
-    return RestorableSnapshot(rewriter.recount(snapshot), rows, rewriter.deleted_files(), warnings, names[:position])
+    copy, files = rewriter.recount(snapshot), rewriter.deleted_files()
+    return RestorableSnapshot(copy, rows, files, warnings, names[:position], unconfirmed)
+
+
+def _is_unconfirmed(store: ObjectStore, snapshot: StoredSnapshot) -> bool:
+    return read_origin(store, snapshot.series, snapshot.copy).is_unconfirmed
 
 
 def restored_counts(catalog: SnapshotCatalog, secrets: Secrets) -> dict[str, tuple[HomeCopy, int]]:

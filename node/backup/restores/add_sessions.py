@@ -14,17 +14,18 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from node.backup.calls import IMPORT_RECORDS
 from node.backup.deletions.restorable_rows import read_for_restore
+from node.backup.restores.findings import limit_missing_sessions
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator, create_parents
 from node.backup.restores.session_rows import MissingRows
 from node.backup.storage.contents import pack_rows, path_from_key
-from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest, read_origin
+from node.backup.storage.inventory import Coverage, SessionInventory, manifest_digest
 from node.backup.storage.locks import DestinationLocks
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, read_catalog, snapshot_id
 from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.local_lock import erasure_lock
-from node.backup_destinations.marker import DestinationKey, register
+from node.backup_destinations.marker import DestinationKey, recognize, register
 from node.backup_destinations.outcomes import load_failed_checks
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.receipts import BackupReceipt
@@ -117,6 +118,8 @@ class _Addition:
                 self._add_snapshot(snapshot)
             except ObjectChangedError as error:
                 result.faults.append(f"{snapshot.title} cannot be read: {error}")
+        if not result.faults:
+            limit_missing_sessions(recognize(BackupPaths.of(self._home), self._secrets, self._store), ())
         return replace(result, chunks=self._fetched)
 
     def _library(self) -> tuple[SessionInventory, set[SessionId]]:
@@ -145,8 +148,7 @@ class _Addition:
         source = read_for_restore(self._store, self._secrets, snapshot.name)
         rows = MissingRows(source.rows, library.sessions, self._home.network)
         remedy = f"`lucid-node backup restore DIR --trial --snapshot {snapshot_id(snapshot.name)}` restores it apart"
-        is_deleting = not (rows.deleted - deleted).isdisjoint(library.sessions)
-        if is_deleting and read_origin(self._store, snapshot.series, snapshot.copy).is_trial:
+        if not (rows.deleted & source.unconfirmed - deleted).isdisjoint(library.sessions):
             result.faults.append(f"{snapshot.title} is from a trial restore that deleted sessions you have: {remedy}")
             return
         deleted |= rows.deleted

@@ -6,6 +6,7 @@ complete. Until then a marker file names the snapshot, and restoring into the sa
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import islice
@@ -18,15 +19,23 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
-from node.alerts import Alert, Severity, queue_alert
+from node.alerts import Alert, Severity, load_alerts, queue_alert
+from node.alerts.state import HEALTH_STATE
 from node.backup.deletions.restorable_rows import RestorableSnapshot, read_for_restore
 from node.backup.restores.target import check_vault, prepare_target
 from node.backup.runs.recordings import FaultReport
 from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key
-from node.backup.storage.inventory import END, WITH_RECORDINGS
+from node.backup.storage.inventory import END, WITH_RECORDINGS, read_origin
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
-from node.backup.storage.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
+from node.backup.storage.snapshots import (
+    RestoreChoice,
+    SnapshotCatalog,
+    StoredSnapshot,
+    choose,
+    read_catalog,
+    snapshot_id,
+)
 from node.backup.storage.vaults import OpenedSeries
 from node.backup.storage.workers import ProgressCallback, as_finished
 from node.backup_destinations.cache import DAMAGED, DestinationCache
@@ -35,9 +44,9 @@ from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import key_at, mark_append_only, write_receipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.exits import UnavailableError, explain_os_errors, reason
-from node.home.data_directory import Home
-from node.home.trial_restore import answer_trial, begin_trial
+from node.exits import UnavailableError, UsageError, explain_os_errors, reason
+from node.home.data_directory import Home, default_path
+from node.home.trial_restore import UnansweredRestore, answer_trial, begin_trial
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
@@ -53,6 +62,7 @@ from node.text.console import format_count, format_time
 from node.wallet.eras import write
 from node.wallet.vault import Secrets
 from pipeline import durable
+from pipeline.clock import wall_ms
 from pipeline.sealing.seal import RecordKey
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 from pipeline.stores import NoSpaceError
@@ -132,6 +142,8 @@ class RestoreRequest:
     append_only: bool = False
     replaces_original: bool | None = None
     """The owner's answer. Unless it is True, the directory is a trial (node/home/trial_restore)."""
+    beside: Path | None = None
+    """The data directory of the command, which may be the original. Older snapshots do not name theirs."""
 
 
 def restore_home(
@@ -145,12 +157,20 @@ def restore_home(
     """Choose a snapshot and restore it. Doubts about the choice go to `warn` first. Raises CommandError."""
     with DestinationLocks(store, DestinationKey.of(opened.secrets), None, append_only=request.append_only).reading():
         try:
-            choice = _choice(request, read_catalog(store, opened.secrets, warn), target)
+            catalog = read_catalog(store, opened.secrets, warn)
+            choice = _choice(request, catalog, target)
             for warning in (*choice.warnings, *(f"incomplete: {fault}" for fault in choice.faults)):
                 warn(warning)
             snapshot = choice.snapshot
             restored = restore(
-                target, opened, store, snapshot.name, progress, chunks=request.chunks, all_here=request.all_here
+                target,
+                opened,
+                store,
+                snapshot.name,
+                progress,
+                chunks=request.chunks,
+                all_here=request.all_here,
+                unanswered=_describe_restore(catalog, snapshot, request),
             )
         except ObjectChangedError:
             warn("a snapshot is damaged: choose another from `lucid-node backup list` with --snapshot")
@@ -164,6 +184,17 @@ def restore_home(
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
     return choice, restored
+
+
+def _describe_restore(catalog: SnapshotCatalog, snapshot: StoredSnapshot, request: RestoreRequest) -> UnansweredRestore:
+    """Return what is needed later to find out whether the original is still in use."""
+    newest = next(reversed(catalog.readable.values()))
+    originals = {read_origin(catalog.store, each.series, each.copy).path for each in (snapshot, newest)}
+    originals.add(str(request.beside or ""))
+    with suppress(UsageError):  # a service's user may have no home directory
+        originals.add(str(default_path()))
+    last_id = int(snapshot_id(catalog.names()[-1]), 16)
+    return UnansweredRestore(wall_ms(), newest=last_id, originals=tuple(sorted(originals - {""})))
 
 
 def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> RestoreChoice:
@@ -203,6 +234,7 @@ def restore(
     *,
     chunks: bool = True,
     all_here: bool = False,
+    unanswered: UnansweredRestore | None = None,
 ) -> BackupRestoreResult:
     """Restore a snapshot into a data directory, or resume an interrupted restore.
 
@@ -236,13 +268,14 @@ def restore(
         damaged = (series.chunk(file) for file in locator.damaged for series, _ in locator.locate(file))
         known.save_note(DAMAGED, sorted(damaged))
         known.inherit(records.source.earlier)
+        _drop_old_problems(home)
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
         eras = era_keys(home, opened.secrets.identity).secrets
         if imported is not None and imported.era > eras.era:
             eras = imported
         write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
-        begin_trial(home.backups)
+        begin_trial(home.backups, replace(unanswered or UnansweredRestore(), destination=known.key))
         durable.replace(home.vault, opened.vault)
         durable.replace(home.version, records.version, 0o644)
         home.restoring.unlink()
@@ -250,7 +283,20 @@ def restore(
         raise UnavailableError(str(error)) from error
     except OSError as error:
         raise UnavailableError(f"{error.filename or home.path} cannot be written: {reason(error)}") from error
-    return replace(result, warnings=tuple(records.source.warnings))
+    warnings = [*records.source.warnings]
+    if count := len(records.source.unconfirmed):
+        warnings.append(
+            f"{format_count(count, 'session was', 'sessions were')} deleted only in a restored copy: the original, or "
+            "one of its snapshots in `lucid-node backup list`, may have what is missing"
+        )
+    return replace(result, warnings=tuple(warnings))
+
+
+def _drop_old_problems(home: Home) -> None:
+    """Remove the last health check and the undelivered alerts, which are about the computer that made the backup."""
+    (home.path / HEALTH_STATE.pattern).unlink(missing_ok=True)
+    for pending in load_alerts(home, "json"):
+        pending.file.unlink(missing_ok=True)
 
 
 def restore_records(home: Home, secrets: Secrets, backend: ObjectStore, name: str) -> RestoredRecords:

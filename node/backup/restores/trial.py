@@ -1,16 +1,28 @@
 """What a trial restore (node/home/trial_restore) may add to a destination, and the end of a trial."""
 
+import os
 from pathlib import Path
 
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
-from node.backup.storage.snapshots import snapshot_id
+from node.backup.deletions.provisional import list_provisional
+from node.backup.deletions.replacement import find_local_original
+from node.backup.restores.findings import report_replaced
+from node.backup.storage.inventory import Origin
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.paths import BackupPaths
-from node.backup_destinations.registry import load_receipts, possible_copies, possibly_stored
+from node.backup_destinations.registry import load_receipts, possible_copies
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors
-from node.home.trial_restore import REPLACE_COMMAND, answer_trial, is_declared_trial, is_trial
+from node.home.trial_restore import (
+    REPLACE_COMMAND,
+    answer_trial,
+    is_declared_trial,
+    is_trial,
+    is_unconfirmed,
+    load_unanswered,
+    refuse_in_trial,
+)
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import read_deleted
 from node.sessions.local import LocalSessions
@@ -21,7 +33,10 @@ class DeclaredTrialError(UnavailableError):
     """A trial does not back up to its original's destination. The owner chose that, so it is no failure to record."""
 
     def __init__(self, title: str) -> None:
-        super().__init__(_refusal(title, "it was restored as a trial"))
+        super().__init__(
+            f"this restored data directory does not back up to {title}, because it was restored as a trial. "
+            f"If the original is no longer in use, run {REPLACE_COMMAND}; otherwise choose another destination"
+        )
 
 
 def check_may_add(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> None:
@@ -33,38 +48,38 @@ def check_may_add(paths: BackupPaths, secrets: Secrets, store: ObjectStore) -> N
 
 
 def check_may_back_up(eraser: DestinationEraser, known: DestinationCache) -> None:
-    """Raise UnavailableError if a snapshot of a trial could be restored in place of one that the original needs.
-
-    Otherwise a trial backs up, because it may be a replacement whose owner was never asked.
-    """
-    if not is_trial(known.state):
-        return
-    written = known.written_snapshots()
-    originals = [name for name in eraser.catalog.names() if name not in written]
-    if not originals:
-        return
-    deleted = eraser.deleted() - eraser.stored.tombstones.keys()
-    if is_declared_trial(known.state):
+    """Raise DeclaredTrialError at the original's destination. An unanswered restore may be its replacement."""
+    if is_declared_trial(known.state) and not known.written_snapshots().issuperset(eraser.catalog.names()):
         raise DeclaredTrialError(eraser.catalog.store.title)
-    if snapshot_id(originals[-1]) > max(map(snapshot_id, known.lineage() - written), default=""):
-        obstacle = "the original has a newer snapshot there, whose sessions `lucid-node backup add-sessions` adds"
-    elif possibly_stored(known.state, known.key, deleted):
-        obstacle = "it has deleted sessions that the backup still holds"
-    else:
-        return
-    raise UnavailableError(_refusal(eraser.catalog.store.title, obstacle))
 
 
-def _refusal(title: str, obstacle: str) -> str:
-    return (
-        f"this restored data directory does not back up to {title}, because {obstacle}. "
-        f"If the original is no longer in use, run {REPLACE_COMMAND}; otherwise choose another destination"
-    )
+def describe_origin(eraser: DestinationEraser, known: DestinationCache, *, has_living_original: bool) -> Origin:
+    """Return what a new snapshot says about this data directory."""
+    state, restore = known.state, load_unanswered(known.state)
+    withheld = eraser.deleted() - eraser.stored.tombstones.keys() if has_living_original else ()
+    restored = 0 if restore is None else max(1, restore.at)
+    return Origin(os.uname().nodename, is_trial(state), bool(withheld), restored, str(state.parent.resolve()))
+
+
+def notice_replacement(eraser: DestinationEraser, known: DestinationCache) -> list[str]:
+    """Raise an alert and return a warning if a copy has acted as the replacement since the last backup."""
+    previous = "".join(known.read_note("covered")[:1])
+    if not previous or not eraser.stored.names:
+        return []
+    lists = {name for series in eraser.catalog.series for name in list_provisional(known.store, series, previous)}
+    return [report_replaced(known, foreign)] if (foreign := lists - known.lineage()) else []
+
+
+def check_may_claim_chunks(state: Path, secrets: Secrets) -> None:
+    """Raise UsageError if an original is known to use the offloaded recordings. A claim alone erases none of them."""
+    restore = load_unanswered(state)
+    if restore is None or find_local_original(restore, secrets, state) is not None:
+        refuse_in_trial(state)
 
 
 def withheld_deletions(local: LocalSessions) -> set[SessionId]:
     """Return the sessions that the end of a trial would erase from backups. Raises CommandError."""
-    deleted = read_deleted(local.records) if is_trial(local.backups) else set()
+    deleted = read_deleted(local.records) if is_unconfirmed(local.backups) else set()
     copies = possible_copies(local.backups, load_receipts(local.backups), deleted)
     return {session for receipt in copies for session in receipt.present}
 

@@ -17,9 +17,11 @@ from consensus.records import pack
 from node.backup.deletions.eraser import DestinationEraser, keep_reserve
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot, select_retained
+from node.backup.deletions.replacement import mark_replacement, review_replacement
 from node.backup.last_run import describe_deleted_elsewhere
 from node.backup.options import BackupOptions, includes_recordings
-from node.backup.restores.trial import DeclaredTrialError, check_may_back_up
+from node.backup.restores.findings import save_missing_sessions
+from node.backup.restores.trial import DeclaredTrialError, check_may_back_up, describe_origin, notice_replacement
 from node.backup.runs.pieces import PieceUploader
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.runs.surveys import SurveyCache
@@ -27,7 +29,7 @@ from node.backup.runs.tables import TableWriter
 from node.backup.source import BackupSource
 from node.backup.storage.contents import PieceWriter, file_key, snapshot_tables, write_files
 from node.backup.storage.digests import DigestTable
-from node.backup.storage.inventory import Coverage, SessionInventory, write_origin
+from node.backup.storage.inventory import Coverage, Origin, SessionInventory, write_origin
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
 from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot
@@ -44,7 +46,7 @@ from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import CommandError, reason
 from node.home.layout import RecordPaths
-from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_elsewhere
+from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_backups
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
@@ -53,7 +55,7 @@ from node.sessions.read_home import is_outdated, open_for_reading
 from node.sessions.records import sessions_in, sessions_missing_records
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
-from node.text.console import format_count
+from node.text.console import format_count, shell_word
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
 
@@ -79,6 +81,8 @@ class BackupResult:
     unfinished: int
     """The number of those that have not ended."""
     destination: Destination
+    only_there: tuple[str, ...] = ()
+    """Those of the `faults` that name sessions which the destination has and this node lacks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +100,7 @@ class _Run:
     at: Millis
     may_erase: bool
     has_network: bool
+    origin: Origin
 
     @property
     def catalog(self) -> SnapshotCatalog:
@@ -167,6 +172,7 @@ class _Pruned:
     removed: int
     damaged: list[str]
     """The chunks that could not be read back."""
+    only_there: list[str]
     faults: list[str]
     warnings: list[str]
 
@@ -185,7 +191,8 @@ def back_up_and_record(
         update_backup_status(state, registry.key_at(state, store.title), tried=tried, trouble=why[:2000])
         raise
     at = made.copy.at
-    trouble = "; ".join(made.faults[:3])[:2000]
+    # Sessions that only the destination has are a finding of their own: nothing is wrong with the backup.
+    trouble = "; ".join([fault for fault in made.faults if fault not in made.only_there][:3])[:2000]
     update_backup_status(state, made.destination.key, made=at, tried=at, place=store.title[:4096], trouble=trouble)
     return made
 
@@ -210,16 +217,22 @@ def back_up(
         warnings = identify(known, secrets, init=options.init)
         stack.enter_context(locks.writing())
         new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
-        may_free = not options.append_only and may_erase_elsewhere(paths.state)
+
+        def may_free() -> bool:
+            return not options.append_only and may_erase_backups(paths.state)
 
         def attempt() -> BackupResult:
             """Back up. On a full destination, free what can be freed before raising the error."""
             eraser = new_eraser()
-            may_erase, has_network = may_erase_elsewhere(paths.state), source.sessions.network_file.exists()
-            run = _Run(
-                source, options, reader, known, locks, eraser, eraser.deleted(), wall_ms(), may_erase, has_network
-            )
             check_may_back_up(eraser, known)
+            is_alive = review_replacement(secrets, known, eraser.catalog)
+            origin = describe_origin(eraser, known, has_living_original=is_alive)
+            warnings.extend(notice for notice in notice_replacement(eraser, known) if notice not in warnings)
+            may_erase, has_network = may_erase_backups(paths.state), source.sessions.network_file.exists()
+            deleted = eraser.deleted()
+            run = _Run(
+                source, options, reader, known, locks, eraser, deleted, wall_ms(), may_erase, has_network, origin
+            )
             collected = None
             try:
                 listed = _list(run)
@@ -228,14 +241,14 @@ def back_up(
                 pruned = _prune(run, listed, collected, stored)
                 return _record(run, listed, collected, stored, pruned)
             except DestinationFullError:
-                if may_free:
+                if may_free():
                     _make_room(run, collected, new_eraser)
                 raise
 
         try:
             made = attempt()
         except DestinationFullError:
-            if not may_free:
+            if not may_free():
                 raise
             made = attempt()
     note_versioning(store, known)  # the answer to the lock's removal may be the only sign
@@ -339,7 +352,7 @@ def _collect(run: _Run, listed: _Listed, stack: ExitStack) -> _Collected:
         count = format_count(recordings.only_there, "chunk is", "chunks are")
         warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
     count_before = len(uploader.digests)
-    write_origin(pieces, is_trial=is_trial(paths.state))
+    write_origin(pieces, run.origin)
     inventory.write(pieces, with_recordings=listed.with_recordings)
     uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
     leading = len(uploader.digests) - count_before
@@ -400,6 +413,7 @@ def _store(run: _Run, listed: _Listed, collected: _Collected, progress: Progress
     name = _write_snapshot(run, replace(copy, chunks=copy.chunks + omitted), list(listed.chunks)[1:])
     if run.may_erase:
         run.eraser.announce(append_only=run.options.append_only, fresh=name)
+        mark_replacement(known, run.eraser.stored, run.catalog, name)
     elif is_trial(known.state):
         warnings.append(TRIAL_NOTICE)
     return _Stored(copy, name, sent, present, has_vault, warnings)
@@ -441,7 +455,14 @@ def _prune(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored) -
     """Compare the older snapshots with the new one, and remove what is provably not needed."""
     coverage = Coverage(run.store, collected.inventory, run.series, stored.copy, collected.inventory_pieces)
     pruner = Pruner(run.catalog, coverage, run.locks)
-    covered, faults, warnings = compare_all(run.catalog, coverage, run.known.read_note("covered"))
+    covered, extra, warnings = compare_all(run.catalog, coverage, run.known.read_note("covered"))
+    save_missing_sessions(run.known, extra)
+    only_there = [
+        f"{format_count(count, 'session')} of {run.catalog.readable[name].title}, which this node has lost or another "
+        f"machine recorded. That snapshot was kept: `lucid-node backup add-sessions --from "
+        f"{shell_word(run.store.title)}` adds its sessions here"
+        for name, count in extra.items()
+    ]
     run.known.save_note("covered", [stored.name, *sorted(covered - {stored.name})])
     try:
         if run.may_erase and not run.options.append_only:
@@ -456,8 +477,8 @@ def _prune(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored) -
     except LockedError as error:
         warnings.append(f"old data stays at {run.store.title} until the next backup, because {error}")
     warnings += (*_describe_unerased(run.eraser, collected.recordings), *pruner.warnings)
-    faults += (f"{name} cannot be read back from {run.store.title}: run the backup again" for name in pruner.damaged)
-    return _Pruned(pruner.removed + run.eraser.removed, pruner.damaged, faults, warnings)
+    faults = [f"{name} cannot be read back from {run.store.title}: run the backup again" for name in pruner.damaged]
+    return _Pruned(pruner.removed + run.eraser.removed, pruner.damaged, only_there, [*only_there, *faults], warnings)
 
 
 def _remove_unneeded(run: _Run, listed: _Listed, collected: _Collected, pruner: Pruner, covered: set[str]) -> None:
@@ -570,4 +591,5 @@ def _record(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored, 
         closed=closed,
         unfinished=len(inventory.sessions.keys() - run.deleted - collected.broken) - closed,
         destination=known.destination,
+        only_there=tuple(pruned.only_there),
     )

@@ -2,18 +2,21 @@
 
 A snapshot starts with its inventory, in pieces of its own:
 
-    "H"                the first row: 01 if the data directory was a trial restore, else 00 ‖ the host name
+    "H"                the first row: 01 for a trial restore, 02 for a diverged one, else 00 ‖ the host name
+    "H2"               the time of an unanswered restore, else 0, as u64 ‖ the path of the data directory
     "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing if the session is open or has lost records
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
-Snapshots of releases up to 0.4.0 have no "H", and the records of one without an inventory are read instead. Sessions
-are compared and not counted: a data directory that lost ten sessions and recorded ten more has as many as before.
+Snapshots of releases up to 0.4.0 have no "H", and up to 0.5.0 no "H2". The records of one without an inventory are read
+instead. Sessions are compared and not counted: a data directory that lost ten sessions and recorded ten more has as
+many as before.
 """
 
 import os
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final, NamedTuple
 
 from blake3 import blake3
@@ -26,6 +29,7 @@ from node.objectstore.backends import ObjectStore
 from node.store.rows import decode, encode
 
 _ORIGIN: Final = b"H"
+_DIRECTORY: Final = b"H2"
 ENTRY = b"I"
 END = b"J"
 WITH_RECORDINGS: Final = b"\x01"
@@ -180,18 +184,31 @@ class Origin(NamedTuple):
 
     computer: str = ""
     is_trial: bool = False
+    has_diverged: bool = False
+    """Whether it is a trial that has deleted sessions, although its original is known to be in use."""
+    restored: int = 0
+    """When it was restored, if its owner has not said whether it replaces the original."""
+    path: str = ""
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether its deletions may be of sessions that a living original still has."""
+        return self.is_trial or self.restored > 0
 
 
-def write_origin(pieces: PieceWriter, *, is_trial: bool) -> None:
-    """Write this computer's row, directly before the inventory."""
-    pieces.add(_ORIGIN, bytes([is_trial]) + os.fsencode(os.uname().nodename))
+def write_origin(pieces: PieceWriter, origin: Origin) -> None:
+    """Write the rows about the writer, directly before the inventory."""
+    pieces.add(_ORIGIN, bytes([origin.is_trial + origin.has_diverged]) + os.fsencode(origin.computer))
+    pieces.add(_DIRECTORY, origin.restored.to_bytes(8, "big") + os.fsencode(origin.path))
 
 
 def read_origin(store: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> Origin:
     """Return the writer of a snapshot, as far as it can be read. Raises UnavailableError."""
     with suppress(ObjectChangedError):  # whoever reads the snapshot's sessions reports that
         for piece in copy.pieces[:1]:
-            key, value = next(rows_in(fetch_piece(series, store, series.object_of(piece))))
-            if key == _ORIGIN:
-                return Origin(value[1:].decode(errors="replace"), is_trial=value[0] != 0)
+            rows = dict(islice(rows_in(fetch_piece(series, store, series.object_of(piece))), 2))
+            if host := rows.get(_ORIGIN):
+                directory = rows.get(_DIRECTORY, b"")
+                restored, path = int.from_bytes(directory[:8], "big"), os.fsdecode(directory[8:])
+                return Origin(host[1:].decode(errors="replace"), host[0] > 0, host[0] > 1, restored, path)
     return Origin()

@@ -111,7 +111,7 @@ class RestoreChoice:
 def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     """Choose the newest snapshot that holds every session at the destination, or else the newest.
 
-    A trial restore's snapshot is chosen only if it adds sessions, and the original has not backed up since.
+    A trial restore's snapshot is chosen only if it adds sessions, and does not displace a living original's.
     Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
     """
     store = catalog.store
@@ -124,7 +124,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
         if first != snapshots[0]:
             choice = RestoreChoice(first, warnings=[f"skipping {snapshots[0].title}, which a trial restore wrote"])
         coverage, others = _uncovered(catalog, first)
-        if others and not _is_outdated_trial(store, others[0][0], first):
+        if others and not _displaces_original(store, others[0][0], first):
             with suppress(ObjectChangedError):
                 fuller = others[0][0]
                 its_coverage, beyond = _uncovered(catalog, fuller)
@@ -153,10 +153,11 @@ def _is_trial(store: ObjectStore, snapshot: StoredSnapshot) -> bool:
     return read_origin(store, snapshot.series, snapshot.copy).is_trial
 
 
-def _is_outdated_trial(store: ObjectStore, snapshot: StoredSnapshot, other: StoredSnapshot) -> bool:
-    """Return whether a trial wrote `snapshot`, and its original wrote `other` later."""
-    is_older = snapshot_id(snapshot.name) < snapshot_id(other.name)
-    return is_older and _is_trial(store, snapshot) and not _is_trial(store, other)
+def _displaces_original(store: ObjectStore, snapshot: StoredSnapshot, other: StoredSnapshot) -> bool:
+    """Return whether a restored copy wrote `snapshot`, and its original wrote `other` later or is otherwise in use."""
+    copy, original = (read_origin(store, each.series, each.copy) for each in (snapshot, other))
+    is_copy = not original.is_trial and (copy.is_trial or copy.restored > original.restored)
+    return is_copy and (copy.has_diverged or snapshot_id(snapshot.name) < snapshot_id(other.name))
 
 
 def no_snapshot(catalog: SnapshotCatalog) -> UnavailableError:

@@ -29,7 +29,7 @@ from node.commands.options import CommandParser, logged
 from node.control.client import answers
 from node.exits import DONE, NO
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial
+from node.home.trial_restore import is_trial, is_unconfirmed
 from node.objectstore.backends import ObjectStore
 from node.sessions.local import LocalSessions
 from node.text.console import Console, format_count, format_time, shell_word
@@ -52,6 +52,7 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         chunks=not args.no_chunks,
         all_here=args.all_here,
         append_only=selected_settings(args, home).backup_append_only,
+        beside=home.path,
     )
     config = selected_settings(args, home)
     check_readable(store)
@@ -157,7 +158,7 @@ def add_missing_sessions(args: argparse.Namespace, home: Home, console: Console,
 def end_trial(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Let a restored data directory replace its original. Exit with 1 if the user declines."""
     home.check()
-    was_trial = is_trial(home.backups)
+    was_trial = is_unconfirmed(home.backups)
     deleted = sorted(session.hex() for session in withheld_deletions(LocalSessions.of(home)))
     if deleted:
         console.say(f"{format_count(len(deleted), 'session')} deleted here will be erased from your backups too:")
@@ -228,7 +229,7 @@ def _add_trial_options(parser: CommandParser) -> None:
         "--replace-original",
         action="store_true",
         help="the original is lost or no longer in use, so DIR may erase data in its backups (default: ask in a "
-        "terminal; without an answer, DIR backs up but erases nothing)",
+        "terminal; without an answer, DIR erases nothing until you run `backup` or `backup forget` there by hand)",
     )
     answer.add_argument(
         "--trial", action="store_true", help="the original stays in use, so DIR only reads the original's backups"
@@ -252,8 +253,8 @@ def define_replace_original(parser: CommandParser) -> None:
     """Define `lucid-node backup replace-original`."""
     parser.describe(
         logged(end_trial),
-        "A restored data directory erases nothing in backups or on storage nodes until you run this. Sessions that "
-        "were deleted in it are then erased there too. Exits with 1 if you do not confirm that.",
+        "Confirms that the original is no longer in use. Sessions that were deleted in the restored data directory are "
+        "then erased in backups and on storage nodes too. Exits with 1 if you do not confirm that.",
         examples=["lucid-node backup replace-original"],
     )
     add_yes(parser)

@@ -7,6 +7,7 @@ from dataclasses import asdict
 from consensus.ids import Millis
 from node.backup.deletions.erasure import erasing_afterwards
 from node.backup.deletions.forget import forget, unlock_destination
+from node.backup.deletions.replacement import assume_replacement
 from node.backup.options import options_from_config
 from node.backup.source import BackupSource
 from node.backup.storage.inventory import read_origin
@@ -150,6 +151,8 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, sto
         console.warn(f"{name} keeps its snapshots: to remove them there, add --to {shell_word(name)}")
     before = None if args.before is None else Millis(args.before)
     secrets = unlock(home, args.passphrase_file)
+    if notice := assume_replacement(home, secrets, [store]):
+        console.warn(notice)
     with erasing_afterwards(home, secrets, console.warn):
         result = forget(BackupPaths.of(home), secrets, store, before, args.snapshot, force=args.force)
     console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {store.title}.")

@@ -15,7 +15,6 @@ from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
 from node.home.replica_location import directory_of
-from node.home.trial_restore import refuse_in_trial
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.storage import store_location
 from node.sessions.storage.replica_disk import claim_replica_directory
@@ -34,9 +33,11 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             f"this node keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
         )
-    refuse_in_trial(home.backups)
-    identity_seed = unlock(home, args.passphrase_file).identity_seed
-    registration = TierRegistration(offload_settings(home), identity_seed, chunks_of(home))
+    from node.backup.restores.trial import check_may_claim_chunks  # the other commands need no backup code
+
+    secrets = unlock(home, args.passphrase_file)
+    check_may_claim_chunks(home.backups, secrets)
+    registration = TierRegistration(offload_settings(home), secrets.identity_seed, chunks_of(home))
     replaced = registration.claim(accept_empty=args.empty)
     console.say(f"This data directory is now the only one that uses its recordings at {destination}.")
     if replaced:

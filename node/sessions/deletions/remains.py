@@ -6,7 +6,14 @@ from typing import Final, NamedTuple
 
 from consensus.ids import SessionId
 from node.backup_destinations.registry import keeps_old_versions, load_receipts, possible_copies
-from node.home.trial_restore import REPLACE_COMMAND, UNTIL_REPLACED, is_restored, is_trial
+from node.home.trial_restore import (
+    REPLACE_COMMAND,
+    UNTIL_REPLACED,
+    earlier_deletions,
+    is_restored,
+    is_trial,
+    is_unconfirmed,
+)
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions import parts
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
@@ -17,7 +24,7 @@ from node.store.integrity import COMPACTION_REQUEST, DATA
 
 PERMANENTLY: Final = "permanently"
 ENCRYPTED_COPY: Final = "encrypted copy"
-_KEPT_BY_TRIAL: Final = ("backup", "offloaded", "replicas")
+_KEPT_UNTIL_CONFIRMED: Final = ("offloaded", "replicas")
 _OLD_TEXT: Final = "encrypted labels and notes"
 
 
@@ -51,9 +58,12 @@ def find_remains(
     if has_network:
         until = "until each is online and learns of the deletion"
         remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))
+    if is_unconfirmed(backup_state):
+        is_local = is_trial(backup_state) or not earlier_deletions(backup_state).isdisjoint(sessions)
+        kept = ("backup", *_KEPT_UNTIL_CONFIRMED) if is_local else _KEPT_UNTIL_CONFIRMED
+        until = f"until {UNTIL_REPLACED}{' (this is a trial restore)' if is_trial(backup_state) else ''}"
+        remains = [one._replace(until=until) if one.kind in kept else one for one in remains]
     if is_trial(backup_state):
-        until = f"until {UNTIL_REPLACED} (this is a trial restore)"
-        remains = [one._replace(until=until) if one.kind in _KEPT_BY_TRIAL else one for one in remains]
         remains.append(Remainder("trial", "the session", "the original data directory", "until you delete it there"))
     return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
 

@@ -81,6 +81,12 @@ class Machine:
         self.home.redo.unlink()
 
 
+def move_away(machine: Machine) -> Machine:
+    """Put a data directory where its restored copies do not look, as if it were on another computer."""
+    machine.path.rename(machine.at("elsewhere").path)
+    return machine.at("elsewhere")
+
+
 def files_in(folder: Path) -> dict[str, bytes]:
     return {path.relative_to(folder).as_posix(): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 

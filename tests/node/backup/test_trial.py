@@ -1,4 +1,4 @@
-"""A restored data directory erases nothing elsewhere until it replaces its original."""
+"""A restored data directory erases nothing elsewhere until it replaces its original, and keeps its backups."""
 
 import io
 from pathlib import Path
@@ -8,9 +8,12 @@ import pytest
 import trio
 
 from consensus.ids import Digest, SessionId
+from node.alerts import Alert, load_alerts, queue_alert
+from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.backup.restores.trial import replace_original
 from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
+from node.health.check_home import check_backup
 from node.health.status import protection_status, stored_status
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
@@ -25,7 +28,7 @@ from node.store import Put
 from node.text.console import Console
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
-from tests.node.backup.machines import Machine, files_in
+from tests.node.backup.machines import Machine, files_in, move_away, swap
 
 pytestmark = pytest.mark.component
 
@@ -54,9 +57,12 @@ def test_deletion_waits_for_the_answer(machine: Machine, trial: Machine, session
     before = files_in(disk)
     remains = trial.run("delete", session, "--yes").result["remains"]
     assert any(str(disk) in row["where"] and "replace-original" in row["until"] for row in remains)
-    assert (trial.backup().code, trial.backup("forget", "--before", "now", "--force").code) == (3, 2)
+    code, _, stderr = trial.backup()
+    assert (code, f"still exists at {machine.path}" in stderr) == (0, True)
+    assert trial.backup("forget", "--before", "now", "--force").code == 2
     assert trial.run("backup", "replace-original").code == 2, "erasing needs a confirmation"
-    assert files_in(disk) == before
+    assert before.items() <= files_in(disk).items()
+    assert machine.restore("new")[1].plays(session)
     assert trial.run("backup", "replace-original", "--yes").result["deleted"] == [session]
     assert not [name for name in files_in(disk) if "/chunks/" in name]
     assert (trial.backup().code, trial_findings(trial)) == (0, [])
@@ -74,7 +80,76 @@ def test_unanswered_restore_backs_up_without_displacing(machine: Machine, trial:
     assert machine.restore("second")[1].plays(later)
     newest = machine.backup().result["snapshot"]
     assert machine.restore("third")[0].result["snapshot"] == newest
-    assert trial.backup().code == 3, "the original is evidently in use"
+    trial.run("delete", machine.run("sessions").result["sessions"][0]["session"], "--yes")
+    move_away(machine)
+    code, _, stderr = trial.backup()
+    assert (code, "since the restore" in stderr, trial_findings(trial)) == (0, True, ["backup.trial_undecided"])
+    assert trial.restore("fourth")[0].result["snapshot"] == newest, "the trial's deletion must not displace it"
+
+
+@pytest.mark.parametrize("mode", ["--no-append-only", "--append-only"])
+def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, session: str, disk: Path, mode: str):
+    original = move_away(machine)
+    code, _, stderr = trial.backup(mode)
+    assert (code, "now replaces its original" in stderr, trial_findings(trial)) == (0, True, [])
+    if mode == "--no-append-only":
+        assert trial.backup("forget", "--before", "now").result["forgotten"] == 1
+    assert trial.run("delete", session, "--yes").code == 0
+    assert bool([*disk.glob("*/chunks/*/*")]) == (mode == "--append-only")
+    assert not trial.restore("first")[1].plays(session)
+    later = trial.record()
+    assert trial.backup(mode).code == 0
+    outcome, restored = trial.restore("second")
+    assert (outcome.code, restored.plays(later), restored.plays(session)) == (0, True, False)
+    assert (original.run("backup", "add-sessions", "--from", disk).code, original.plays(session)) == (1, True)
+    assert "acted as its replacement" in original.backup(mode).stderr
+    assert "backup.replaced" in protection_status(original.home)["backup_warnings"]
+    assert original.restore("third")[1].plays(session)
+
+
+def test_implied_answer_keeps_earlier_deletions(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
+    (first,) = machine.snapshots()
+    move_away(machine)
+    trial.run("delete", session, "--yes")
+    code, _, stderr = trial.backup()
+    assert (code, "1 session that it deleted earlier" in stderr) == (0, True)
+    assert trial.backup("forget", "--before", "now", "--force").code == 1
+    assert trial_findings(trial) == ["backup.trial_undecided"]
+    assert trial.restore("old", "--trial", "--snapshot", first)[1].plays(session)
+    assert trial.run("backup", "replace-original", "--yes").result == {"was_trial": True, "deleted": [session]}
+    assert ([*disk.glob("*/chunks/*/*")], trial_findings(trial)) == ([], [])
+
+
+@pytest.mark.parametrize("content", [b"", b"garbled"], ids=["of release 0.5.0", "damaged"])
+def test_restore_without_a_record_notices_its_original(machine: Machine, trial: Machine, content: bytes) -> None:
+    (trial.home.backups / "trial-undecided").write_bytes(content)
+    assert "now replaces its original" in trial.backup().stderr
+    (trial.home.backups / "trial-undecided").write_bytes(content)
+    machine.backup()
+    assert "since the restore" in trial.backup().stderr
+
+
+def test_newer_disk_offers_its_sessions(machine: Machine, session: str, disk: Path) -> None:
+    swap(disk, "older")
+    later = machine.record()
+    assert machine.backup("--init").code == 0
+    swap(disk, "newer", "older")
+    _, new = machine.restore("new")
+    swap(disk, "older", "newer")
+    code, _, stderr = new.backup()
+    assert (code, "add-sessions" in stderr, "forget" in stderr) == (1, True, False)
+    findings = {finding.code: finding.mend for finding in check_backup(new.home)}
+    assert ("backup.late" in findings, "has 1 session that" in findings["backup.more_sessions"]) == (False, True)
+    assert new.run("backup", "add-sessions", "--from", disk).result["added"] == [later]
+    assert "backup.more_sessions" not in {finding.code for finding in check_backup(new.home)}
+
+
+def test_restore_leaves_the_old_problems_behind(machine: Machine) -> None:
+    queue_alert(machine.home, Alert("WorkFails", "a disk does not respond"))
+    store_health_state(machine.home, HealthState(wall_ms(), {"work.failed": "a disk does not respond"}))
+    machine.backup()
+    home = machine.restore("new")[1].home
+    assert (load_health_state(home).found, [each.alert.alert for each in load_alerts(home)]) == ({}, ["HomeRestored"])
 
 
 @pytest.mark.parametrize(
