@@ -28,7 +28,7 @@ class Advice:
 PAGE_LINKS: Final[Mapping[str, str]] = {
     "/access": "Open Unattended access",
     "/backups": "Open Backups",
-    "/backups/restore": "End the trial",
+    "/backups/restore": "Finish the restore",
     "/keys": "Open Keys",
     "/log": "Open the log",
     "/network": "Open Network",
@@ -290,8 +290,21 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "backup.trial_undecided": Advice(
             "Lucid does not know whether this computer replaces the one that it was restored from.",
-            "If the old computer is no longer in use, end the trial. Until then, deleted sessions stay in its backups.",
+            "If the old computer is no longer in use, say so. "
+            "Until then, sessions that you deleted can remain in backups.",
             "/backups/restore",
+        ),
+        "backup.replaced": Advice(
+            "A restored copy of this computer has acted as its replacement on a backup disk.",
+            "Stop using one of the two, or give the copy its own disk. "
+            "Each backup from here puts your recordings back.",
+            "/backups",
+        ),
+        "backup.more_sessions": Advice(
+            "A backup disk has recordings that are missing from this computer.",
+            "Add them to your library from that disk.",
+            "/backups/restore",
+            at_risk=True,
         ),
         "backup.same_disk": Advice(
             "The backup is on the same disk as your recordings, so one failure would destroy both.",
