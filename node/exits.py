@@ -48,6 +48,7 @@ class ErrorId(StrEnum):
     PASSPHRASE_REUSED = auto()
     PASSPHRASE_WRONG = auto()
     CURRENT_PASSPHRASE_WRONG = auto()
+    KEYRING_UNAVAILABLE = auto()
     KEY_EXPORT_INVALID = auto()
     KEY_EXPORT_MISMATCH = auto()
     # Typed and pasted values
@@ -92,6 +93,7 @@ class ErrorId(StrEnum):
     INSIDE_DATA_DIRECTORY = auto()
     DIRECTORY_MISSING = auto()
     DIRECTORY_UNWRITABLE = auto()
+    DISK_READ_ONLY = auto()
     BACKUP_NOT_FOUND = auto()
     BACKUP_UNREADABLE = auto()
 

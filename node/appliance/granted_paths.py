@@ -15,6 +15,7 @@ from node.backup_destinations import registry
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.disks import mounted_disks
+from node.home.hanging import is_hanging
 from node.home.replica_location import replica_directories
 from node.home.settings import Config
 
@@ -41,7 +42,7 @@ def awaited_folders(home: Home, config: Config) -> set[Path]:
 
 
 def _directories(home: Home, locations: Iterable[str]) -> set[Path]:
-    paths = (Path(location) for location in locations if location.startswith("/"))
+    paths = (Path(location) for location in locations if location.startswith("/") and not is_hanging(location))
     # The sandbox would hide a symbolic link in a user's home.
     return {path if is_hidden(path) and not path.is_relative_to(home.path) else path.resolve() for path in paths}
 

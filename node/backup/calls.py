@@ -25,6 +25,7 @@ class ErasureRow(TypedDict):
     remaining: Annotated[list[str], "The deleted sessions that it may still hold."]
     reason: Annotated[str, "Why they remain."]
     until: Annotated[str, "The event that removes them."]
+    unsearched: NotRequired[Annotated[list[str], "The places on its disk that could not be searched for fragments."]]
 
 
 class BackupsResult(TypedDict):

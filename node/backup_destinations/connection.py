@@ -1,17 +1,18 @@
 """Opening a backup destination, and testing whether it can hold backups."""
 
-import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from node.backup_destinations.directory import BackupDirectory
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.presence import holds_backup
 from node.backup_destinations.registry import load_receipts
 from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import disks, mounts
+from node.home.hanging import DiskHangsError, is_hanging
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at, warnings_of
@@ -35,8 +36,16 @@ def open_destination(
             region=config.backup_region,
             addressing=config.backup_addressing,
         )
+        if isinstance(store, DirectoryObjectStore):
+            _refuse_hanging(store.root)
+            store = BackupDirectory(store.root)
         with closing(store):
             yield store
+
+
+def _refuse_hanging(directory: Path) -> None:
+    if is_hanging(directory):
+        raise UnavailableError(f"{directory} cannot be used: {reason(DiskHangsError(directory))}")
 
 
 def destination_warnings(store: ObjectStore, data_directory: Path) -> list[str]:
@@ -78,6 +87,7 @@ def refuse_empty_mount_point(paths: BackupPaths, store: ObjectStore) -> None:
 
 def create_directory(directory: Path) -> None:
     """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
+    _refuse_hanging(directory)
     if (point := mounts.missing_mount(directory)) is not None:
         raise UnavailableError(mounts.unmounted_message(directory, point), ErrorId.DIRECTORY_MISSING)
     try:
@@ -87,10 +97,7 @@ def create_directory(directory: Path) -> None:
             f"there is no directory {directory.parent}: connect its disk, or check the path", ErrorId.DIRECTORY_MISSING
         ) from None
     except OSError as error:
-        is_denied = error.errno in {errno.EACCES, errno.EPERM, errno.EROFS}
-        raise UnavailableError(
-            f"cannot create {directory}: {reason(error)}", ErrorId.DIRECTORY_UNWRITABLE if is_denied else None
-        ) from error
+        raise DirectoryObjectStore(directory).write_error(error) from error
 
 
 def probe_destination(store: ObjectStore, *, append_only: bool) -> None:

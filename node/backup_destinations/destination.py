@@ -15,6 +15,7 @@ from typing import Final, TypedDict
 from blake3 import blake3
 
 from node.control.schema import json_as
+from node.home.hanging import ask_disk
 
 _URL: Final = re.compile(r"(?i)(https?://[^/]*)(.*)")
 _KEY_SUFFIX: Final = re.compile(r"#[0-9a-f]{16}$")
@@ -68,11 +69,11 @@ class Destination:
 
     def was_at(self, title: str) -> bool:
         """Return whether it has ever been seen at a path or URL."""
-        return bool(title) and location_of(title) in map(location_of, self.locations)
+        return bool(title) and (title in self.locations or location_of(title) in map(location_of, self.locations))
 
     def is_at(self, title: str) -> bool:
         """Return whether it was last seen at a path or URL."""
-        return location_of(title) == location_of(self.location)
+        return title == self.location or location_of(title) == location_of(self.location)
 
     def seen_at(self, title: str) -> "Destination":
         """Return it with a new current location."""
@@ -142,4 +143,4 @@ def location_of(title: str) -> str:
     """Normalise a path or URL, so that equivalent forms compare equal."""
     if url := _URL.fullmatch(title):
         return url[1].lower() + url[2].rstrip("/")
-    return os.path.realpath(title)
+    return ask_disk(title, lambda: os.path.realpath(title), default=os.path.abspath(title))

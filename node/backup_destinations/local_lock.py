@@ -28,6 +28,15 @@ def erasure_lock(paths: BackupPaths) -> Iterator[None]:
         yield
 
 
+def is_backup_running(paths: BackupPaths) -> bool:
+    """Return whether a backup, a check or an erasure may be running. One that starts meanwhile waits for the answer."""
+    try:
+        with file_lock(paths.state, busy=_running(paths)), file_lock(paths.lock, busy=_running(paths)):
+            return False
+    except (BackupRunningError, OSError):
+        return True
+
+
 @contextmanager
 def _turn(paths: BackupPaths) -> Iterator[None]:
     with ExitStack() as stack:

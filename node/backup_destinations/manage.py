@@ -2,6 +2,7 @@
 
 import os
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from consensus.ids import SessionId
@@ -23,6 +24,7 @@ from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.settings import known_destinations, settings_for, suggest_name
 from node.exits import ErrorId, UsageError, explain_os_errors
 from node.home.data_directory import Home
+from node.home.hanging import ask_disk, is_hanging
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit, settings_version
 from node.objectstore.backends import ObjectStore
@@ -50,6 +52,8 @@ class DestinationStatus:
     failed_check: str
     has_old_passphrase: bool
     """Whether it has missed a change of the passphrase."""
+    is_hanging: bool = False
+    """Whether its disk does not respond. It then does not count as connected."""
 
 
 def list_destinations(home: Home, deleted: set[SessionId]) -> list[DestinationStatus]:
@@ -66,10 +70,13 @@ def list_destinations(home: Home, deleted: set[SessionId]) -> list[DestinationSt
         account = load_backup_status(home.backups, each.key)
         if (receipt := receipts.get(each.key)) is not None and not account.made:
             account = replace(account, made=receipt.made)
+        is_here = not (each.is_bucket or known.is_away)
+        hangs = is_here and is_hanging(each.location)
+        is_connected = is_here and not hangs and ask_disk(each.location, Path(each.location).is_dir, default=False)
         rows.append(
             DestinationStatus(
                 each,
-                is_connected=None if each.is_bucket else not known.is_away and os.path.isdir(each.location),
+                is_connected=None if each.is_bucket else is_connected,
                 is_automatic=each.is_automatic(configured),
                 account=account,
                 receipt=receipt,
@@ -77,6 +84,7 @@ def list_destinations(home: Home, deleted: set[SessionId]) -> list[DestinationSt
                 pending_deletions=pending.get(each.key, 0),
                 failed_check=checks.get(each.key, ""),
                 has_old_passphrase=has_old_passphrase(home.backups, each.key),
+                is_hanging=hangs,
             )
         )
     return sorted(rows, key=lambda row: (row.destination.is_retired, row.destination.name.casefold()))

@@ -17,8 +17,10 @@ from node.exits import UnavailableError
 from node.files.failures import reporting_failure
 from node.files.state_file import DamagedFileError
 from node.home import disks
+from node.home.hanging import call_disk
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.text.console import shell_word
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 
@@ -103,31 +105,45 @@ def identify(known: DestinationCache, secrets: Secrets, *, init: bool = False) -
     is_unexpected = bool(sighting.marker and sighting.seen_here) and known.destination not in sighting.destinations
     warnings = []
     if sighting.has_vanished():
-        added = [each for each in sighting.seen_here if each.is_added and not each.is_retired]
-        previous = added[0] if added and not sighting.is_certain else None
+        previous = [] if sighting.is_certain else sighting.possibly_wiped()
+        names = " or ".join(each.name for each in previous)
+        replace_it = replacement_advice(previous[0], store.title) if previous else ""
+        if len(previous) > 1:  # a complete command could be run for the disk that is intact
+            replace_it = "retire that one with --destroyed, and add this disk under its name"
         if not (init or (sighting.is_certain and known.destination.may_be_empty)):
             limit_receipt(known.state, known.key, ())
             advice = "To start a new backup there on purpose, add --init to `lucid-node backup`"
-            if previous is not None:
-                advice = f"If {previous.name} was wiped or replaced, {replacement_advice(previous, store.title)}"
             raise UnavailableError(
                 f"{store.title} has none of the snapshots that this node stored there, so nothing was written: mount "
-                "its disk or check its name. " + advice
+                "its disk or check its name. "
+                + (f"If {names} was wiped or replaced, {replace_it}" if previous else advice)
             )
         sighting.start_over()
-        if previous is not None:
-            known.destination = replace(known.destination, is_added=True, append_only=previous.append_only)
+        if previous:
+            append_only = any(each.append_only for each in previous)
+            known.destination = replace(known.destination, is_added=True, append_only=append_only)
             warnings.append(
-                f"the new backup is listed as {known.destination.name}, and is automatic like {previous.name}. "
-                f"If it replaces that disk, {replacement_advice(previous, store.title)}"
+                f"the new backup is listed as {known.destination.name}, and is automatic like {names}. "
+                f"If it replaces that disk, {replace_it}"
             )
     else:
         known.claim(sorted(earlier))
     sighting.mark()
     sighting.save()
+    if (twin := sighting.twin) is not None:
+        warning = (
+            f"{store.title} looks like {twin.name}, but lacks what was last written there, so one is a clone of the "
+            f"other: this disk is now listed as {known.destination.name}. If there is only one disk, run "
+            f"`lucid-node backup retire {shell_word(twin.name)} --destroyed`"
+        )
+        return [warning]
     if is_unexpected:
         return [f"{store.title} holds a different backup of this node than last time: it is listed as {known.label}"]
     return warnings
+
+
+def _time_in(snapshot: str) -> str:
+    return snapshot.rpartition("/")[2]
 
 
 class _Sighting:
@@ -149,13 +165,17 @@ class _Sighting:
         ]
         self.is_certain = bool(self.marker or self._added) or is_bucket(store.title)
         """False for an unmarked directory, which may be an empty mount point or any disk."""
+        self.twin: Destination | None = None
+        """The listed destination of which this unlisted one is a clone, or the original."""
 
     def bind(self) -> None:
         """Point the cache at the destination that is here, which may be one that is not listed yet."""
         matches = self._by_marker() if self.marker else self._without_marker()
-        self._known.destination = (
-            matches[0] if matches else new_destination(self.destinations, self._store.title, self.marker)
-        )
+        own = matches[0] if matches else new_destination(self.destinations, self._store.title, self.marker)
+        if self.twin is not None:
+            is_added = self.twin.is_added and not self.twin.is_retired
+            own = replace(own, is_added=is_added or own.is_added, append_only=self.twin.append_only or own.append_only)
+        self._known.destination = own
 
     def _by_marker(self) -> list[Destination]:
         same = [
@@ -163,16 +183,53 @@ class _Sighting:
             for each in self.destinations
             if each.marker == self.marker and not is_other_volume(each, self._store.title)
         ]
-        here = [each for each in same if each.is_at(self._store.title)]
-        unmarked = [each for each in self.seen_here if not each.marker and not each.is_new]
-        return here or [each for each in same if self._has_moved_here(each)] or self._added or unmarked
+        candidates = [each for each in same if each.is_at(self._store.title)] or [*filter(self._has_moved_here, same)]
+        if matches := [each for each in candidates if not self._has_diverged(each)]:
+            return matches
+        self.twin = next(iter(candidates), None)
+        return self._added or [each for each in self.seen_here if not each.marker and not each.is_new]
+
+    def _has_diverged(self, other: Destination) -> bool:
+        """Return whether this directory has missed the last backup or erasure at a destination with the same marker.
+
+        One lost file does not show that, and neither do the removals of a machine that has backed up since.
+        """
+        known, store = self._known, self._store
+        known.destination = other
+        cached, written = known.cached_snapshots(), known.written_snapshots()
+        if other.is_bucket or not cached & written or not (stored := self._snapshots()):
+            return False
+        last = max(cached & written, key=_time_in)
+        all_series = SnapshotSeries.all_of(self._secrets)
+        series = next((each for each in all_series if last.startswith(each.name)), None)
+        if series is None or any(_time_in(name) > _time_in(last) for name in stored - written):
+            return False
+        if last in stored:
+            noted = {name for name in known.read_note("tombstones") if name.startswith(series.name)}
+            if not noted or noted <= series.objects(store, "deletions").keys():
+                return False
+        elif (stored & written) - cached:  # it still has a snapshot that was removed
+            return True
+        try:
+            copy = known.read(series, last)
+            if last in stored:
+                return series.read(store, last) != copy  # it was rewritten only on the other disk
+        except (ObjectChangedError, UnavailableError):
+            return False
+        return not all(store.names(series.object_of(piece)) for piece in copy.pieces)
+
+    def possibly_wiped(self) -> list[Destination]:
+        """Return the automatic disks that an empty directory here may have been."""
+        added = [each for each in self.seen_here if each.is_added and not each.is_retired]
+        volume = disks.volume_id(Path(self._store.title))
+        return [each for each in added if volume and each.volume == volume] or added
 
     def _has_moved_here(self, other: Destination) -> bool:
         """Return whether an entry with the same marker is this disk, and not a copy that exists beside it."""
         if other.is_bucket or is_bucket(self._store.title):
             return False
         try:
-            if os.path.samefile(other.location, self._store.title):
+            if call_disk(other.location, lambda: os.path.samefile(other.location, self._store.title)):
                 return True
             return self._key.marker_id(DirectoryObjectStore(Path(other.location))) != self.marker
         except (OSError, UnavailableError):

@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 from node.backup_destinations.destination import Destination, location_of, new_destination
 from node.home import disks
+from node.home.hanging import DiskHangsError, ask_disk, call_disk, is_hanging
+from node.objectstore.backends import read_file
 from node.text.console import shell_word
 
 _OF_A_BACKUP: Final = re.compile(r"(destination-)?[0-9a-f]{32}")
@@ -45,6 +47,7 @@ def find_disks(destinations: list[Destination]) -> dict[str, str]:
     """Look for disks at all known locations, and in the same folder of each mounted disk.
 
     A backup at a known location that only the keys can identify gets the key that a new destination would have.
+    A location that hangs counts as connected, so that using it reports the failure.
     """
     wanted = [each for each in destinations if not each.is_bucket]
     connected = {each.key: each.location for each in wanted if has_tag(each, each.location)}
@@ -60,8 +63,9 @@ def find_disks(destinations: list[Destination]) -> dict[str, str]:
                 connected[each.key] = moved
     for location in known:
         if is_unclaimed(location) and holds_backup(location):
-            untagged = [each for each in wanted if not each.tag and each.is_at(location)]
-            connected[(untagged[0] if len(untagged) == 1 else new_destination(destinations, location)).key] = location
+            here = [each for each in wanted if each.key not in connected and each.is_at(location)]
+            likely = here if is_hanging(location) else [each for each in here if not each.tag]
+            connected[(likely[0] if len(likely) == 1 else new_destination(destinations, location)).key] = location
     return connected
 
 
@@ -78,29 +82,27 @@ def is_mounted(destination: Destination, state: Path) -> bool:
     """
     if not destination.volume or destination.volume == disks.volume_id(state):
         return False
-    folder = Path(destination.location)
-    try:
+
+    def volume_at_location() -> str:
+        folder = Path(destination.location)
         while not os.path.lexists(folder):
             folder = folder.parent
-        os.listdir(folder)
-    except OSError:
-        return False  # a directory that cannot be read may hold the backup
-    return disks.volume_id(folder) == destination.volume
+        os.listdir(folder)  # a directory that cannot be read may hold the backup
+        return disks.volume_id(folder)
+
+    return ask_disk(destination.location, volume_at_location, default="") == destination.volume
 
 
 def has_tag(destination: Destination, directory: str) -> bool:
     """Return whether a directory has the object that identifies a destination."""
-    try:
-        with Path(directory, destination.tag).open("rb") as file:
-            stored = file.read(_TAG_READ_BYTES)
-    except OSError:
-        return False
+    stored = ask_disk(directory, lambda: read_file(Path(directory, destination.tag), _TAG_READ_BYTES), default=b"")
     return tag_digest(stored) == destination.tag_digest and not is_other_volume(destination, directory)
 
 
 def is_other_volume(destination: Destination, directory: str) -> bool:
     """Return whether a directory is known to be on another file system than a destination."""
-    return bool(destination.volume) and disks.volume_id(Path(directory)) not in {"", destination.volume}
+    volume = destination.volume and ask_disk(directory, lambda: disks.volume_id(Path(directory)), default="")
+    return volume not in {"", destination.volume}
 
 
 def tag_digest(stored: bytes) -> str:
@@ -111,9 +113,11 @@ def tag_digest(stored: bytes) -> str:
 def holds_backup(directory: str) -> bool:
     """Return whether a directory may hold a backup of any node. An unreadable one may, and using it reports why."""
     try:
-        return any(map(_OF_A_BACKUP.fullmatch, os.listdir(directory)))
+        return any(map(_OF_A_BACKUP.fullmatch, call_disk(directory, lambda: os.listdir(directory))))
+    except DiskHangsError:
+        return True
     except OSError:
-        return os.path.isdir(directory)
+        return ask_disk(directory, lambda: os.path.isdir(directory), default=True)
 
 
 def _on_mounted_disks(location: str) -> Iterator[str]:

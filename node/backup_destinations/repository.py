@@ -110,7 +110,7 @@ class SnapshotSeries:
     def objects(self, store: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
         """List the objects of one kind, such as `chunks`, with their sizes. Foreign files are omitted, and so kept."""
         names = store.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
-        return {name: size for name, size in names.items() if _OBJECT.fullmatch(name)}
+        return {name: size for name, size in names.items() if is_object(name)}
 
     def put(self, store: ObjectStore, name: str, plain: bytes) -> int:
         """Encrypt and upload an object, and return its stored size."""
@@ -157,6 +157,11 @@ class SnapshotSeries:
         if self.read(store, name) != copy:  # older snapshots are deleted on the strength of this one
             raise ObjectChangedError(name, store.title)
         return name
+
+
+def is_object(name: str) -> bool:
+    """Return whether a name is that of a snapshot, a piece, a chunk or a list of deletions."""
+    return _OBJECT.fullmatch(name) is not None
 
 
 def read_sealed(store: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:

@@ -3,24 +3,32 @@
 import errno
 import os
 import re
+import stat
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
 from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import mounts
+from node.home.hanging import TRANSFER_S, call_disk
 from node.net.endpoints import Endpoint
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError, ObjectUnreadableError
+from node.text.console import shell_word
 from pipeline import durable
 
 _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
 """Other directories, such as lost+found or a file server's @eaDir, hold no objects and may be unreadable."""
-_LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
+LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 """The temporary files of pipeline/durable."""
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _CORRUPT: Final = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
+_MISPLACED: Final = (errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.ENXIO)
+"""Another kind of entry is where a file or a directory belongs."""
+_REPAIR: Final = "repair its file system with your disk utility or fsck"
+_Result = TypeVar("_Result")
 
 
 class ObjectStore(Protocol):
@@ -60,84 +68,142 @@ class DirectoryObjectStore:
 
     def names(self, prefix: str) -> dict[str, int]:
         self._check()
-        sizes = dict[str, int]()
+        path = self.root / prefix
         try:
-            if (path := self.root / prefix).is_file():
-                return {prefix: path.stat().st_size}
-            for name, entry in self._files(prefix):
-                if not entry.name.startswith("."):
-                    with suppress(FileNotFoundError):  # removed meanwhile
-                        sizes[name] = entry.stat().st_size
+            if self._call(path.is_file):
+                return {prefix: self._call(path.stat).st_size}
+            return dict(self._files(prefix, lambda name: not name.startswith(".")))
         except OSError as error:  # a partial listing must never pass for a complete one
-            raise UnavailableError(f"{error.filename or self.root} cannot be listed: {reason(error)}") from error
-        return sizes
+            raise UnavailableError(f"{error.filename or self.root} cannot be listed: {self._reason(error)}") from error
 
     def remove_leftovers(self, prefix: str) -> None:
         """Remove the temporary files of interrupted writes. The caller holds the destination's lock."""
         with suppress(OSError):
-            for _, entry in self._files(prefix):
-                if _LEFTOVER.fullmatch(entry.name):
-                    os.unlink(entry.path)
+            for name, _ in self._files(prefix, LEFTOVER.fullmatch):
+                self._call(partial(self._unlink, name))
 
-    def _files(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[str]]]:
+    def _files(self, prefix: str, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, int]]:
         folder = f"{prefix.rstrip('/')}/" if prefix else ""
-        try:
-            entries = list(os.scandir(self.root / prefix))
-        except (FileNotFoundError, NotADirectoryError):
-            return
-        for entry in entries:
-            if entry.is_file():
-                yield folder + entry.name, entry
-            elif entry.is_dir() and _OUR_DIRECTORY.fullmatch(entry.name):
-                yield from self._files(folder + entry.name)
+        sizes, subfolders = self._call(partial(_read_folder, self.root / prefix, is_wanted))
+        yield from ((folder + name, size) for name, size in sizes.items())
+        for name in subfolders:
+            yield from self._files(folder + name, is_wanted)
 
     def get(self, name: str) -> bytes:
         try:
-            with (self.root / name).open("rb") as file:
-                # The page cache would hide damage on the medium from every check.
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-                return file.read()
+            return self._call(partial(read_file, self.root / name))
         except FileNotFoundError:
             self._check()
             raise ObjectNotFoundError(name) from None
         except OSError as error:
-            kind = ObjectUnreadableError if error.errno in _CORRUPT else UnavailableError
-            raise kind(f"{self.root / name} cannot be read: {reason(error)}") from error
+            if error.errno == errno.ENOTDIR:
+                self._check()
+            kind = ObjectUnreadableError if error.errno in _CORRUPT + _MISPLACED else UnavailableError
+            raise kind(f"{self.root / name} cannot be read: {self._reason(error)}") from error
 
     def put(self, name: str, data: bytes) -> None:
         self._check()
-        path = self.root / name
         try:
-            if not path.parent.is_dir():  # `parents=True` would leave the mode of the upper ones to the umask
-                for folder in reversed(Path(name).parents):
-                    (self.root / folder).mkdir(mode=0o700, exist_ok=True)
-            try:
-                durable.create(path, data)  # unlike `replace`, this does not read the whole directory
-            except FileExistsError:
-                durable.replace(path, data)
+            self._call(partial(self._write, name, data))
         except OSError as error:
-            kind = DestinationFullError if error.errno in _FULL else UnavailableError
-            raise kind(f"cannot write to {self.root}: {reason(error)}") from error
+            raise self.write_error(error) from error
+
+    def _write(self, name: str, data: bytes) -> None:
+        path = self.root / name
+        if not path.parent.is_dir():  # `parents=True` would leave the mode of the upper ones to the umask
+            for folder in reversed(Path(name).parents):
+                (self.root / folder).mkdir(mode=0o700, exist_ok=True)
+        try:
+            durable.create(path, data)  # unlike `replace`, this does not read the whole directory
+        except FileExistsError:
+            durable.replace(path, data)
+
+    def write_error(self, error: OSError) -> UnavailableError:
+        """Return the error, with its remedy, for a failure to write to the directory or to create it."""
+        message = f"cannot write to {self.root}: {self._reason(error)}"
+        if error.errno == errno.EACCES:
+            return UnavailableError(message, ErrorId.DIRECTORY_UNWRITABLE, command=access_command(self.root))
+        if error.errno == errno.EROFS:
+            return UnavailableError(message, ErrorId.DISK_READ_ONLY)
+        return (DestinationFullError if error.errno in _FULL else UnavailableError)(message)
 
     def remove(self, name: str) -> None:
         try:
-            (self.root / name).unlink(missing_ok=True)
+            self._call(partial(self._unlink, name))
         except OSError as error:
             kind = DeleteRefusedError if error.errno in _PROTECTED else UnavailableError
-            raise kind(f"{self.root / name} cannot be removed: {reason(error)}") from error
+            raise kind(f"{self.root / name} cannot be removed: {self._reason(error)}") from error
+
+    def _unlink(self, name: str) -> None:
+        (self.root / name).unlink(missing_ok=True)
 
     def close(self) -> None:
         pass
 
     def _check(self) -> None:
         """Raise UnavailableError if the directory is missing or unmounted, which would look like an empty store."""
-        if (point := mounts.missing_mount(self.root)) is not None:
+        try:
+            point, exists = self._call(lambda: (mounts.missing_mount(self.root), self.root.is_dir()))
+        except OSError as error:
+            raise UnavailableError(f"{self.root} cannot be used: {reason(error)}") from error
+        if point is not None:
             raise UnavailableError(mounts.unmounted_message(self.root, point), ErrorId.DIRECTORY_MISSING)
-        if not self.root.is_dir():
+        if not exists:
             raise UnavailableError(
                 f"there is no directory {self.root}: connect its disk, or create the directory",
                 ErrorId.DIRECTORY_MISSING,
             )
+
+    def _call(self, call: Callable[[], _Result]) -> _Result:
+        return call_disk(self.root, call, TRANSFER_S)
+
+    def _reason(self, error: OSError) -> str:
+        if error.errno == errno.EACCES:
+            return f"permission denied: if the directory is meant for you, run `{access_command(self.root)}`"
+        if error.errno == errno.EROFS:
+            return f"its disk is read-only: reconnect it, and if that does not help, {_REPAIR}"
+        return reason(error) + (f"; if that persists, {_REPAIR}" if error.errno in _CORRUPT else "")
+
+
+def access_command(folder: Path) -> str:
+    """Return the command that lets this user write to a directory, which it creates if necessary."""
+    word = shell_word(folder)
+    if not os.path.isdir(folder):
+        return f"sudo install -d -m 700 -o {os.getuid()} -g {os.getgid()} {word}"
+    return f"sudo chown -R {os.getuid()}:{os.getgid()} {word} && chmod -R u+rwX {word}"
+
+
+def is_folder(path: Path) -> bool:
+    """Return whether a path is a directory, or a link to one that does not contain the link."""
+    try:
+        return path.is_dir() and not (path.is_symlink() and path.parent.resolve().is_relative_to(path.resolve()))
+    except PermissionError:
+        return True  # using it reports why it cannot be used
+
+
+def read_file(path: Path, size: int = -1) -> bytes:
+    """Read a regular file from its medium. Raises OSError for anything else, such as a FIFO, which would block."""
+    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            raise OSError(errno.ENXIO, "it is not a regular file", str(path))
+        if size < 0:  # the page cache would hide damage on the medium from every check
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return file.read(size)
+
+
+def _read_folder(folder: Path, is_wanted: Callable[[str], object]) -> tuple[dict[str, int], list[str]]:
+    """Return the sizes of the wanted files in a directory, and the subdirectories that may have objects."""
+    sizes, subfolders = dict[str, int](), list[str]()
+    with suppress(FileNotFoundError):
+        for entry in list(os.scandir(folder)) if is_folder(folder) else ():
+            if entry.is_symlink() and not Path(entry).exists():  # it is dangling, or a loop
+                continue
+            if entry.is_file() and is_wanted(entry.name):
+                with suppress(FileNotFoundError):  # removed meanwhile
+                    sizes[entry.name] = entry.stat().st_size
+            elif entry.is_dir() and _OUR_DIRECTORY.fullmatch(entry.name):
+                subfolders.append(entry.name)
+    return sizes, subfolders
 
 
 def warnings_of(store: ObjectStore) -> list[str]:

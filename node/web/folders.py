@@ -6,6 +6,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from glob import glob
 from itertools import islice
 from pathlib import Path
@@ -15,7 +16,8 @@ from node.backup.restores.overview import is_denied, ownership_command
 from node.backup.storage.vaults import vault_names
 from node.exits import CommandError
 from node.home import disks
-from node.objectstore.backends import DirectoryObjectStore
+from node.home.hanging import ask_disk, call_disk, is_hanging
+from node.objectstore.backends import DirectoryObjectStore, access_command
 from node.text.ordinary_text import is_ordinary_line
 from node.text.value_parsers import line
 from node.web.forms.refusals import field_error
@@ -34,6 +36,9 @@ class OfferedFolder(NamedTuple):
     folder: Path
     free: int
     is_same_disk: bool = False
+    is_read_only: bool = False
+    command: str = ""
+    """What makes the folder usable, if this user may not write there, as on a freshly formatted ext4 disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +53,22 @@ class Browsed:
 
 
 def backup_places(data_directory: Path) -> list[OfferedFolder]:
-    """Return a folder for backups on each writable disk, those on other disks first."""
-    offered = [
-        OfferedFolder(disk, _folder_for_backups(disk, is_disk=True), free, disks.is_same_disk(disk, data_directory))
-        for disk, free in _disks()
-        if os.access(disk, os.W_OK)
-    ]
-    return sorted(offered, key=lambda each: each.is_same_disk)
+    """Return a folder for backups on each disk: the usable ones first, and among them those on other disks."""
+    offered = (ask_disk(disk, partial(_offer, disk, free, data_directory), None) for disk, free in _disks())
+    return sorted(filter(None, offered), key=lambda each: (each.is_read_only, bool(each.command), each.is_same_disk))
+
+
+def _offer(disk: Path, free: int, data_directory: Path) -> OfferedFolder | None:
+    offered = OfferedFolder(
+        disk, _folder_for_backups(disk, is_disk=True), free, disks.is_same_disk(disk, data_directory)
+    )
+    if os.access(offered.folder if os.path.isdir(offered.folder) else disk, os.W_OK):
+        return offered
+    if offered.is_same_disk:
+        return None  # it is not worth a remedy
+    if os.statvfs(disk).f_flag & os.ST_RDONLY:
+        return offered._replace(is_read_only=True)
+    return offered._replace(command=access_command(offered.folder))
 
 
 def found_backups() -> list[OfferedFolder]:
@@ -87,7 +101,7 @@ def _unreadable_backups() -> Iterator[Path]:
 def browse(text: str, *, for_new_backup: bool) -> Browsed:
     """Open a folder, or the nearest one above it that exists."""
     asked = Path(os.path.abspath(os.path.expanduser(text if is_ordinary_line(text) and text else "~")))
-    path = next(each for each in (asked, *asked.parents) if os.path.isdir(each))
+    path = next(each for each in (asked, *asked.parents) if not is_hanging(each) and os.path.isdir(each))
     names = _subfolders(path)
     return Browsed(path, names[:FOLDERS_SHOWN], len(names), _folder_for_backups(path) if for_new_backup else path)
 
@@ -103,8 +117,8 @@ def picked_folder(sent: Mapping[str, str]) -> Path:
 def _disks() -> Iterator[tuple[Path, int]]:
     for disk in disks.mounted_disks():
         with suppress(OSError):
-            if is_ordinary_line(str(disk)) and disk.is_dir():
-                yield disk, shutil.disk_usage(disk).free
+            if is_ordinary_line(str(disk)) and call_disk(disk, disk.is_dir):
+                yield disk, call_disk(disk, partial(shutil.disk_usage, disk)).free
 
 
 def _folder_for_backups(folder: Path, *, is_disk: bool = False) -> Path:
@@ -129,7 +143,9 @@ def _top_folders(disk: Path) -> Iterator[Path]:
 
 def _subfolders(folder: Path) -> list[str]:
     """List the folders that are not hidden, and whose names a form can carry. An unreadable folder has none."""
-    with suppress(OSError), os.scandir(folder) as entries:
-        names = [entry.name for entry in entries if not entry.name.startswith(".") and entry.is_dir()]
-        return sorted(filter(is_ordinary_line, names), key=str.casefold)
-    return []
+
+    def list_folders() -> list[str]:
+        with os.scandir(folder) as entries:
+            return [entry.name for entry in entries if not entry.name.startswith(".") and entry.is_dir()]
+
+    return sorted(filter(is_ordinary_line, ask_disk(folder, list_folders, list[str]())), key=str.casefold)

@@ -6,11 +6,12 @@ from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS
-from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.destination import cache_folder, is_bucket
 from node.backup_destinations.outcomes import load_backup_status, load_failed_checks
 from node.backup_destinations.registry import backup_targets, connected_disks
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
+from node.home.hanging import is_hanging
 from node.home.settings import Config
 from node.text.console import format_count, format_time
 
@@ -93,9 +94,16 @@ def is_check_due(state: Path, key: str, now: int) -> bool:
 
 
 def find_destinations(state: Path, config: Config, now: int) -> Destinations:
-    """Look for the known destinations. It blocks for as long as one of their file systems does."""
-    connected = connected_disks(state)
-    targets = backup_targets(state, config.backup_to)
+    """Look for the known destinations. Blocks.
+
+    A disk that hangs is left out. That change makes a backup due, which reports the disk, and so does its recovery.
+    """
+    connected = {key for key, path in connected_disks(state).items() if not is_hanging(path)}
+    targets = [
+        key
+        for key, location in backup_targets(state, config.backup_to).items()
+        if is_bucket(location) or not is_hanging(location)
+    ]
     readable = [key for key in targets if key in connected or config.backup_check_mb_per_day]
     unchecked = [key for key in readable if is_check_due(state, key, now) and load_backup_status(state, key).made]
     return Destinations(tuple(sorted(connected)), tuple(sorted(targets)), tuple(sorted(unchecked)))

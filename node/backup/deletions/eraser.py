@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
@@ -30,6 +31,7 @@ from node.backup.storage.workers import as_finished
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.registry import possibly_stored
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
+from node.backup_destinations.strays import StraySearch
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.queries import DELETIONS
@@ -85,6 +87,8 @@ class DestinationEraser:
         """The sessions that would be erased, but of which a bucket may have noncurrent versions."""
         self.obstacle = ""
         """The command that removes the data that could not be rewritten, if there is any."""
+        self.unsearched = list[Path]()
+        """The places on the disk that may have recovered files, and cannot be read."""
         self.removed = 0
 
     def deleted(self) -> set[SessionId]:
@@ -184,6 +188,9 @@ class DestinationEraser:
         self._known.trust_snapshots(self.stored.names)
         for series in chunks if self.is_pending else ():
             self._sweep(series)
+        if isinstance(self._store, DirectoryObjectStore):
+            search = StraySearch(self._store.root, self.catalog.series if self.is_pending else ())
+            self.obstacle, self.unsearched = self.obstacle or search.remedy, search.unsearched
         if self.obstacle:
             return
         removed = possibly_stored(self._known.state, self._known.key, self._rewriter.tombstones)

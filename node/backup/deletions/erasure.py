@@ -48,6 +48,8 @@ class DestinationErasure:
     """The event that removes the rest, as a clause that follows "until"."""
     is_temporary: bool = False
     """Whether trying again may help."""
+    unsearched: tuple[str, ...] = ()
+    """The places on its disk that may have recovered files, and cannot be read."""
 
     @property
     def message(self) -> str:
@@ -66,6 +68,7 @@ class DestinationErasure:
             "remaining": remaining,
             "reason": self.reason,
             "until": self.until,
+            "unsearched": list(self.unsearched),
         }
 
 
@@ -115,7 +118,10 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
                 remaining = _owed(home.backups, each, reader)
                 reason = "another backup is in its place" if each.is_bucket else "its disk is not connected"
                 results[each.key] = DestinationErasure(each, remaining, reason, _UNTIL_REACHED, is_temporary=True)
-    return [result if result.remaining else DestinationErasure(result.destination) for result in results.values()]
+    return [
+        result if result.remaining else DestinationErasure(result.destination, unsearched=result.unsearched)
+        for result in results.values()
+    ]
 
 
 def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestination) -> DestinationErasure:
@@ -174,6 +180,7 @@ def _erase(
         registry.write_receipt(paths, store, BackupReceipt(known.key, made, append_only=append_only, present=present))
     registry.withdraw_sessions(paths.state, known.key, eraser.deleted())
     registry.withdraw_sessions(paths.state, known.key, eraser.erased, erased=True)
+    before = replace(before, unsearched=tuple(map(str, eraser.unsearched)))
     if eraser.held:
         remaining = (before.remaining - eraser.erased) | eraser.held
         until = "that machine backs up without the hold, or you remove its snapshots"
@@ -187,4 +194,4 @@ def _erase(
         return replace(
             before, remaining=eraser.in_old_versions, reason="the bucket has versioning", until=UNTIL_EXPIRED
         )
-    return DestinationErasure(before.destination)
+    return replace(before, remaining=frozenset())

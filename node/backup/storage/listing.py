@@ -18,6 +18,7 @@ from node.backup.storage.digests import DigestTable
 from node.backup.storage.workers import as_finished
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.repository import SnapshotSeries
+from node.home.hanging import TRANSFER_S, call_disk
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 
 CACHED_MS: Final = 7 * DAY_MS
@@ -66,8 +67,7 @@ def cached_chunks(
     if check == _check(series, snapshots, body) and len(table := DigestTable(body[8:])):
         if isinstance(store, DirectoryObjectStore):
             is_recent = 0 <= now - listed < DAY_MS
-            folder = f"{store.root}/{series.prefix('chunks')}"
-            if _sample_matches(series, store, table) and _files_match(folder, table, with_sizes=not is_recent):
+            if _sample_matches(series, store, table) and _files_match(series, store, table, with_sizes=not is_recent):
                 return listed if is_recent else now, table
         elif 0 <= now - listed < CACHED_MS and _sample_matches(series, store, table):
             return listed, table
@@ -102,16 +102,12 @@ def _sample_matches(series: SnapshotSeries, store: ObjectStore, table: DigestTab
     return set(table.shard(shard)) <= set(stored.shard(shard))
 
 
-def _files_match(folder: str, table: DigestTable, *, with_sizes: bool) -> bool:
+def _files_match(series: SnapshotSeries, store: DirectoryObjectStore, table: DigestTable, *, with_sizes: bool) -> bool:
     """Return False if a directory has lost or gained a chunk, or `with_sizes` if one has another size."""
     for shard in range(256):
         try:
-            descriptor = os.open(f"{folder}{shard:02x}", os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                names = [name for name in os.listdir(descriptor) if len(name) == 64]
-                sizes = [os.stat(name, dir_fd=descriptor).st_size for name in names] if with_sizes else None
-            finally:
-                os.close(descriptor)
+            folder = f"{store.root}/{series.prefix('chunks')}{shard:02x}"
+            names, sizes = call_disk(store.root, partial(_read_shard, folder, with_sizes=with_sizes), TRANSFER_S)
         except FileNotFoundError:
             names, sizes = [], None
         except OSError:  # the full listing reports it
@@ -119,3 +115,13 @@ def _files_match(folder: str, table: DigestTable, *, with_sizes: bool) -> bool:
         if not table.matches(shard, names, sizes):
             return False
     return True
+
+
+def _read_shard(folder: str, *, with_sizes: bool) -> tuple[list[str], list[int] | None]:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with os.scandir(descriptor) as entries:
+            files = [entry for entry in entries if len(entry.name) == 64 and entry.is_file()]
+        return [file.name for file in files], [file.stat().st_size for file in files] if with_sizes else None
+    finally:
+        os.close(descriptor)

@@ -25,6 +25,7 @@ from node.backup_destinations.destination import location_of
 from node.backup_destinations.manage import add_destination
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.registry import all_destinations, key_at, remember_destination
+from node.backup_destinations.unplugging import is_ready_to_unplug
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
 from node.commands.backups.output import progress_reporter, report_same_disk
 from node.commands.backups.reminders import offer_login_start
@@ -164,10 +165,13 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
         warnings = [*warnings, f"{label} is retired, and counts as protection only after `lucid-node backup add DEST`"]
     for warning in warnings:
         console.warn(warning)
+    can_unplug = not (same_disk or made.destination.is_bucket) and is_ready_to_unplug(home, made.destination)
+    if can_unplug:
+        console.say(f"{made.destination.name} is up to date: you can eject and unplug it.")
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
     sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed, "same_disk": same_disk}
     names = {"place": location, "name": made.destination.name, "snapshot": snapshot_id(made.name)}
-    return {**names, **sizes, "faults": made.faults, "warnings": warnings}
+    return {**names, **sizes, "faults": made.faults, "warnings": warnings, "can_unplug": can_unplug}
 
 
 def define_backup(parser: CommandParser) -> None:

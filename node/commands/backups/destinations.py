@@ -35,6 +35,7 @@ def show_destinations(args: argparse.Namespace, home: Home, console: Console) ->
                 "name": status.destination.name,
                 "place": status.destination.location,
                 "connected": status.is_connected,
+                "hanging": status.is_hanging,
                 "automatic": status.is_automatic,
                 "retired": status.destination.is_retired,
                 "made": status.account.made,
@@ -55,6 +56,7 @@ def _describe(status: DestinationStatus, check: CheckSummary) -> Iterator[str]:
     destination, account = status.destination, status.account
     use = "automatic" if status.is_automatic else "manual"
     connection = {True: ", connected", False: ", not connected", None: ""}[status.is_connected]
+    connection = ", does not respond: reconnect or unmount it" if status.is_hanging else connection
     yield f"{destination.name}: {destination.location} ({'retired' if destination.is_retired else use}{connection})"
     contents = f"{format_time(account.made)}, {format_count(status.sessions, 'session')}"
     yield f"  last backup  {contents if account.made else 'none known'}"

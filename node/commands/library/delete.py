@@ -88,14 +88,17 @@ def _erase_elsewhere(caller: NodeCaller, console: Console, names: set[str]) -> l
     home = caller.home
     sessions = {SessionId(bytes.fromhex(name)) for name in names}
     try:
-        rows = [row for row in _erase_backups(caller) if not names.isdisjoint(row["remaining"])]
+        rows = _erase_backups(caller)
     except CommandError as error:
         console.warn(f"the deletion has not reached the backups ({error}): run the same command again")
         rows = []
     attempts = [
         Remainder("backup", ENCRYPTED_COPY, row.get("label", row["place"]), f"until {row['until']} ({row['reason']})")
         for row in rows
+        if not names.isdisjoint(row["remaining"])
     ]
+    for path in (path for row in rows for path in row.get("unsearched", ())):
+        console.warn(f"{path} cannot be searched: if that disk was ever repaired, look there for parts of the backup")
     return find_remains(LocalSessions.of(home), home.backups, sessions, attempts)
 
 

@@ -39,6 +39,13 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     ErrorId.CURRENT_PASSPHRASE_WRONG: ("current", _("This passphrase is wrong.")),
     ErrorId.PASSPHRASE_WRONG: ("vault passphrase", _("This passphrase is wrong.")),
+    ErrorId.KEYRING_UNAVAILABLE: (
+        "remember",
+        _(
+            "Your passphrase was not remembered, because the desktop's keyring is locked or missing. "
+            "Continue without it, and try again later on the Keys page."
+        ),
+    ),
     ErrorId.KEY_EXPORT_INVALID: ("export", _("This file is not a key backup. Choose the file that you downloaded.")),
     ErrorId.KEY_EXPORT_MISMATCH: (
         "export",
@@ -107,7 +114,14 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     ErrorId.INSIDE_DATA_DIRECTORY: ("to", _("This place is inside Lucid's own folder. Choose another disk.")),
     ErrorId.DIRECTORY_MISSING: ("to", _("This folder was not found. Connect its disk, or check the path.")),
-    ErrorId.DIRECTORY_UNWRITABLE: ("to", _("Lucid may not write to this folder. Choose another one.")),
+    ErrorId.DIRECTORY_UNWRITABLE: (
+        "to",
+        _("Lucid may not write to this folder. Choose another one, or run this in a terminal: {command}"),
+    ),
+    ErrorId.DISK_READ_ONLY: (
+        "to",
+        _("This disk is read-only. Reconnect it, and if that does not help, repair it with your disk utility."),
+    ),
     ErrorId.BACKUP_NOT_FOUND: (
         "to",
         _("There is no backup in this place. Connect its disk, or choose another folder."),
